@@ -2,13 +2,14 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "1Mq6M_7oqRM"
+digest: "aroiJyxq2L4"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   common_lb_config: {locality_weighted_lb_config: (removed)}
   lb_policy: MAGLEV
   least_request_lb_config: (removed)
   maglev_lb_config: {table_size: "16381"}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {kind: hashed}}}
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       hash_policy: [{header: {header_name: ':method', regex_rewrite: {pattern: {regex: ^.+$}, substitution: <the client key>}}}]
@@ -41,8 +42,8 @@ except: {name: backend/shop/cart/80/shop.Cart}
 cds: "shop/shop.Cart"
 clients: [on-demand]
 digest: "OFmwyp5BmMY"
-like: "at/cart:80/shop.Cart for on-demand in affinity"
-except: {name: shop/shop.Cart, alt_stat_name: shop/shop_Cart}
+like: "at/cart:80/shop.Cart for redirect+permissive in affinity"
+except: {name: shop/shop.Cart, alt_stat_name: shop/shop_Cart, transport_socket_matches: (removed)}
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
@@ -59,7 +60,7 @@ except: {name: shop/shop.Cart}
 cds: "tunnel/127.1.0.1"
 clients: [on-demand]
 digest: "HLHt-w2hbV0"
-like: "at/cart:80/shop.Cart for on-demand in affinity"
+like: "shop/shop.Cart for on-demand in affinity"
 except:
   name: tunnel/127.1.0.1
   alt_stat_name: tunnel/127_1_0_1
@@ -206,15 +207,15 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

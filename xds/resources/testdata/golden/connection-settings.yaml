@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "Zfc2lIDlIMY"
+digest: "mC6xbeyTaYQ"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{max_pending_requests: 100, max_requests: 100}]}
@@ -33,7 +33,10 @@ clients: [permissive]
 digest: "SgkercmhWTA"
 like: "at/cart:80/shop.Cart for on-demand in connection-settings"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
+  metadata: (removed)
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -75,11 +78,12 @@ except: {name: backend/shop/cart/80/shop.Cart}
 cds: "shop/shop.Cart"
 clients: [on-demand]
 digest: "h632ye-igbQ"
-like: "at/cart:80/shop.Cart for on-demand in connection-settings"
+like: "at/cart:80/shop.Cart for permissive in connection-settings"
 except:
   name: shop/shop.Cart
   alt_stat_name: shop/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.shop/shop.Cart}}
+  transport_socket_matches: (removed)
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
@@ -146,10 +150,10 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

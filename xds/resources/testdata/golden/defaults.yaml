@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 resource:
   name: at/cart.shop:80/
   alt_stat_name: at/cart_shop:80/
@@ -13,11 +13,16 @@ resource:
         max_requests: 4294967295
         max_retries: 4294967295
         retry_budget: {budget_percent: {value: 20}, min_retry_concurrency: 4294967295}
-  common_lb_config: {healthy_panic_threshold: {value: 1}, locality_weighted_lb_config: {}, update_merge_window: 0s}
+  common_lb_config:
+    healthy_panic_threshold: {value: 1}
+    locality_weighted_lb_config: {}
+    override_host_status: {statuses: [HEALTHY, UNHEALTHY]}
+    update_merge_window: 0s
   connect_timeout: 1s
   eds_cluster_config: {eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}}
   lb_policy: LEAST_REQUEST
   least_request_lb_config: {active_request_bias: {default_value: 0.8, runtime_key: 'fingerpost.bias.at/cart.shop:80/'}, choice_count: 2}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.1:80', kind: balanced}}}
   outlier_detection:
     always_eject_one_host: false
     base_ejection_time: 10s
@@ -38,6 +43,7 @@ resource:
     typed_config:
       '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
       dynamic_module_config: {name: fingerpost1}
+      transport_socket_config: {'@type': google.protobuf.StringValue, value: '10.96.0.1:80'}
       transport_socket_name: server
   type: EDS
   typed_extension_protocol_options:
@@ -70,7 +76,7 @@ resource:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -98,7 +104,7 @@ except:
 ---
 cds: "at/cart:80/"
 clients: [on-demand, limited, redirect]
-digest: "CyaetXBj82s"
+digest: "-x7BVF-wENc"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart:80/
@@ -110,7 +116,10 @@ clients: [redirect+permissive]
 digest: "X129AQVKsSE"
 like: "at/cart:80/ for on-demand in defaults"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/'}}
+  metadata: (removed)
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -129,7 +138,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand, limited, redirect]
-digest: "WG-7b21-6-M"
+digest: "9ENPWS4Cn-w"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart:80/shop.Cart
@@ -141,7 +150,10 @@ clients: [redirect+permissive]
 digest: "EgWdd5eVOcY"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
+  metadata: (removed)
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -223,46 +235,44 @@ except:
 cds: "original-grpc"
 clients: [redirect]
 digest: "HG96SbN1TEo"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "original for redirect in defaults"
 except:
   name: original-grpc
-  alt_stat_name: (removed)
-  cleanup_interval: 60s
-  common_lb_config: (removed)
-  eds_cluster_config: (removed)
-  lb_policy: CLUSTER_PROVIDED
-  least_request_lb_config: (removed)
-  outlier_detection: (removed)
-  type: ORIGINAL_DST
+  connect_timeout: 1s
+  transport_socket:
+    name: fingerpost.module.server
+    typed_config:
+      '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: fingerpost1}
+      transport_socket_name: server
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            default_source_code:
-              inline_string: |-
-                function envoy_on_request(call)
-                  local info = call:streamInfo()
-                  local metadata = info:dynamicMetadata()
-                  local attempt = ((metadata:get("fingerpost") or {}).attempt or 0) + 1
-                  metadata:set("fingerpost", "attempt", attempt)
-                  metadata:set("fingerpost", "original", ",@" .. info:downstreamLocalAddress())
-                  if attempt >= (call:metadata():get("last_attempt") or 3) then
-                    info:drainConnectionUponCompletion()
-                  end
-                end
-        - name: envoy.filters.http.upstream_codec
-          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+      explicit_http_config:
+        http2_protocol_options:
+          connection_keepalive: {interval: 360s, timeout: 20s}
+          initial_connection_window_size: 2147483647
+          initial_stream_window_size: 1048576
+          max_concurrent_streams: 100
+          max_consecutive_inbound_frames_with_empty_payload: 2147483647
+          max_header_field_size_kb: 256
+          max_inbound_priority_frames_per_stream: 2147483647
+          max_inbound_window_update_frames_per_data_frame_sent: 2147483647
+          max_outbound_control_frames: 2147483647
+          max_outbound_frames: 2147483647
+          override_stream_error_on_invalid_http_message: true
+          use_oghttp2_codec: true
+      use_downstream_protocol_config: (removed)
+  upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand, all, limited, redirect]
 digest: "z7kk58ZZkyk"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: shop/shop.Cart
   alt_stat_name: shop/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.shop/shop.Cart}}
+  transport_socket_matches: (removed)
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
@@ -416,7 +426,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "Vrt5Jto7MPQ"
 resource:
   name: capture/000005d9/4
   request_headers_to_remove: [fingerpost-to, fingerpost-reentry]
@@ -425,7 +435,7 @@ resource:
       '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
       source_code:
         inline_string: |
-          local KEY, HEADER, LAST = "fingerpost.close", "fingerpost-close", 5
+          local KEY, LAST, HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost.close", 5, "fingerpost-close", "fingerpost.attempts", "endpoints"
           -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY or the cluster's HEADER
           -- asks for it.
 
@@ -503,6 +513,35 @@ resource:
             if outage ~= nil then
               outage.unanswered[state.id or 0] = nil
               outage.closing_since = nil
+            end
+          end
+
+          -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
+          -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
+          local close = envoy_on_request
+
+          local function list_attempt(call, endpoint)
+            local metadata = call:streamInfo():dynamicMetadata()
+            local earlier = metadata:get(ATTEMPTS)
+            metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
+          end
+
+          -- An Envoy that does not report the age of a connection refuses it, as if it were new.
+          local function refuse_if_new(call, arguments)
+            local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
+            if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
+              call:respond({ [":status"] = "503" }, reason)
+            end
+          end
+
+          function envoy_on_request(call)
+            local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
+            if task == "attempt" then
+              list_attempt(call, arguments)
+            elseif task == "kept" then
+              refuse_if_new(call, arguments)
+            elseif close ~= nil then
+              close(call)
             end
           end
   vhost_header: fingerpost-to
@@ -865,11 +904,21 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: capture
       routes:
@@ -902,7 +951,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand, redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 resource:
   name: egress
   request_headers_to_remove: [fingerpost-reentry]
@@ -911,6 +960,41 @@ resource:
       header:
         key: grpc-status
         value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
+  typed_per_filter_config:
+    fingerpost.close:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |
+          local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+
+          -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
+          -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
+          local close = envoy_on_request
+
+          local function list_attempt(call, endpoint)
+            local metadata = call:streamInfo():dynamicMetadata()
+            local earlier = metadata:get(ATTEMPTS)
+            metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
+          end
+
+          -- An Envoy that does not report the age of a connection refuses it, as if it were new.
+          local function refuse_if_new(call, arguments)
+            local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
+            if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
+              call:respond({ [":status"] = "503" }, reason)
+            end
+          end
+
+          function envoy_on_request(call)
+            local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
+            if task == "attempt" then
+              list_attempt(call, arguments)
+            elseif task == "kept" then
+              refuse_if_new(call, arguments)
+            elseif close ~= nil then
+              close(call)
+            end
+          end
   virtual_hosts:
     - name: egress
       domains: ['*']
@@ -1161,7 +1245,7 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for on-demand in defaults"
 except:
   request_headers_to_remove: (removed)
@@ -1185,7 +1269,7 @@ except:
 ---
 rds: "egress"
 clients: [limited]
-digest: "riW0eGmj6HA"
+digest: "7UDA6CuKATA"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -1207,13 +1291,23 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for on-demand in defaults"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: egress
       routes:

@@ -2,19 +2,19 @@
 ---
 cds: "backend/shop/loaded/80"
 clients: [redirect]
-digest: "yxOcNh91MzY"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "BUhA0GBftjk"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/loaded/80
   alt_stat_name: backend/shop/loaded/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/loaded/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "fingerpost-tracing"
 clients: [redirect]
 digest: "4CDFLRtp7yg"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: fingerpost-tracing
   alt_stat_name: (removed)
@@ -37,7 +37,7 @@ except:
 cds: "member/127.1.0.4/grpc.health.any"
 clients: [redirect]
 digest: "1eIgwHL8gJY"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: member/127.1.0.4/grpc.health.any
   alt_stat_name: member/127_1_0_4/grpc_health_any
@@ -204,7 +204,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "zUPw5hqoNPI"
+digest: "D_g_WBd2vF8"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -1417,7 +1417,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "E1qpALJRXXk"
+digest: "h8wc0vhIvCI"
 like: "capture/000005d9/4 for redirect in destinations"
 except:
   name: egress
@@ -1510,7 +1510,13 @@ except:
       header:
         key: grpc-status
         value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
-  typed_per_filter_config: (removed)
+  typed_per_filter_config:
+    fingerpost.close:
+      source_code:
+        inline_string:
+          - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+          - (30 unchanged)
+          - (79 fewer)
   vhost_header: (removed)
   virtual_hosts:
     - name: shop/loaded/80

@@ -17,22 +17,26 @@ like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "IOcruEuINUU"
+digest: "EM01oerr_mQ"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
   alt_stat_name: to/127_1_0_1/shop_Cart
   eds_cluster_config: {eds_config: {initial_fetch_timeout: 0s}}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.1/shop.Cart}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.1:80 [fd96::1]:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.1:80 [fd96::1]:80'}}}
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect]
-digest: "DhZCu6GFiwg"
+digest: "8lUeK0ys1XA"
 like: "to/127.1.0.1/shop.Cart for redirect in dual-stack"
 except:
   name: to/127.1.0.2/shop.Cart
   alt_stat_name: to/127_1_0_2/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.2/shop.Cart}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '[fd96::1]:80 10.96.0.1:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '[fd96::1]:80 10.96.0.1:80'}}}
 ---
 eds: "shop/shop.Cart"
 clients: [redirect]
@@ -99,7 +103,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "AAKp7-vN748"
+digest: "CC7owSm10mQ"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -124,5 +128,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

@@ -3,7 +3,7 @@
 cds: "shop/bank.Pay"
 clients: [on-demand, permissive]
 digest: "kJ0wLZlr2fc"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: shop/bank.Pay
   alt_stat_name: shop/bank_Pay
@@ -74,10 +74,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

@@ -2,12 +2,12 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart:80/"
 clients: [on-demand]
-digest: "CyaetXBj82s"
+digest: "-x7BVF-wENc"
 like: "at/cart:80/ for on-demand in defaults"
 ---
 cds: "at/cart:80/"
@@ -16,8 +16,8 @@ digest: "X129AQVKsSE"
 like: "at/cart:80/ for redirect+permissive in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
-clients: [on-demand, permissive]
-digest: "SIopcaSXAYE"
+clients: [on-demand]
+digest: "UJK8xxXZgdQ"
 resource:
   name: at/cart:80/shop.Cart
   alt_stat_name: at/cart:80/shop_Cart
@@ -34,6 +34,7 @@ resource:
       - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
         priority: 1
   maglev_lb_config: {table_size: "7"}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.1:80', kind: empty}}}
   outlier_detection:
     always_eject_one_host: false
     base_ejection_time: 1s
@@ -78,33 +79,43 @@ resource:
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
 ---
 cds: "at/cart:80/shop.Cart"
+clients: [permissive]
+digest: "SIopcaSXAYE"
+like: "at/cart:80/shop.Cart for on-demand in fallback"
+except: {metadata: (removed)}
+---
+cds: "at/cart:80/shop.Cart"
 clients: [strict]
 digest: "EXRvPTbFa8w"
-like: "at/cart:80/shop.Cart for on-demand in fallback"
+like: "at/cart:80/shop.Cart for permissive in fallback"
 except: {load_assignment: {endpoints: [(1 unchanged), (1 fewer)]}}
 ---
 cds: "at/stock.shop:80/"
 clients: [all]
-digest: "YMP9IONCfvs"
+digest: "JFO3AiucWNY"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/stock.shop:80/
   alt_stat_name: at/stock_shop:80/
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/stock.shop:80/'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "at/stock.shop:80/shop.Stock"
 clients: [all]
-digest: "zMh96Uyp9xw"
+digest: "CiN1skRglWE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock.shop:80/shop.Stock
   alt_stat_name: at/stock_shop:80/shop_Stock
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/stock.shop:80/shop.Stock'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "Pwqt9W8urzc"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+digest: "XrgN_Qug9G8"
+like: "at/stock.shop:80/shop.Stock for all in fallback"
 except:
   name: at/stock:80/shop.Stock
   alt_stat_name: at/stock:80/shop_Stock
@@ -127,7 +138,7 @@ like: "backend/shop/cart/80 for proxyless in defaults"
 cds: "shop/shop.Stock"
 clients: [all]
 digest: "kU8YMGgN3D8"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: shop/shop.Stock
   alt_stat_name: shop/shop_Stock
@@ -238,15 +249,15 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

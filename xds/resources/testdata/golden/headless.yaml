@@ -3,7 +3,7 @@
 cds: "at/cart-2.cart:50051/shop.Cart"
 clients: [on-demand]
 digest: "WaiPPvvgDP0"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: at/cart-2.cart:50051/shop.Cart
   alt_stat_name: at/cart-2_cart:50051/shop_Cart
@@ -12,7 +12,7 @@ except:
 cds: "at/cart:50051/shop.Cart"
 clients: [on-demand]
 digest: "nnm0cXcHIDs"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: at/cart:50051/shop.Cart
   alt_stat_name: at/cart:50051/shop_Cart
@@ -66,5 +66,5 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "TSZLGn4ygys"
+digest: "OhCEJQ-9EdQ"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {min_retry_concurrency: 10}}]}
@@ -16,20 +16,12 @@ except:
               request_mutations:
                 - append:
                     append_action: OVERWRITE_IF_EXISTS_OR_ADD
-                    header: {key: fingerpost-attempt, value: '%UPSTREAM_HOST%'}
-        - name: envoy.filters.http.lua
+                    header: {key: fingerpost-close, value: attempt %UPSTREAM_HOST%}
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            clear_route_cache: false
-            default_source_code:
-              inline_string: |-
-                local header, namespace, key = "fingerpost-attempt", "fingerpost.attempts", "endpoints"
-                function envoy_on_request(call)
-                  local headers, metadata = call:headers(), call:streamInfo():dynamicMetadata()
-                  local earlier, endpoint = metadata:get(namespace), headers:get(header) or ""
-                  headers:remove(header)
-                  metadata:set(namespace, key, earlier and earlier[key] .. "," .. endpoint or endpoint)
-                end
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
         - name: envoy.filters.http.header_mutation
           typed_config:
             '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
@@ -43,7 +35,7 @@ except:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "8wf_SnzOg1E"
+digest: "3haLY7N2cLs"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -78,7 +70,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect]
-digest: "k3hnBOOC9Zc"
+digest: "xZ1fJf14XXs"
 like: "at/cart.shop:80/shop.Cart for all in hedging"
 except:
   name: at/cart:80/shop.Cart
@@ -87,11 +79,14 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect+permissive]
-digest: "E0atjLYhnq8"
+digest: "9eF4fTaDo-c"
 like: "at/cart:80/shop.Cart for redirect in hedging"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
+  metadata: (removed)
   outlier_detection: {consecutive_gateway_failure: 100, enforcing_consecutive_gateway_failure: 100}
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -108,33 +103,23 @@ except:
           max_session_keys: 0
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            clear_route_cache: (removed)
-            default_source_code:
-              inline_string:
-                - function envoy_on_response(call)
-                - '  if call:headers():get("fingerpost-retry") then'
-                - '    call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)'
-                - '  end'
-                - (1 unchanged)
-                - (2 fewer)
-        - (4 unchanged)
+      http_filters: [{name: fingerpost.refused, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}, (5 unchanged)]
       outlier_detection: {error_matcher: {http_response_headers_match: {headers: [{name: fingerpost-retry, present_match: true}]}}}
 ---
 cds: "at/front.shop:80/"
 clients: [all]
-digest: "t6M9BkgDLb0"
+digest: "xbrYzFeYfx0"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/front.shop:80/
   alt_stat_name: at/front_shop:80/
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/front.shop:80/'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "backend/shop/cart/80"
 clients: [all, redirect]
-digest: "uZvN0Ins1ps"
+digest: "AAbapQqAy8s"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: backend/shop/cart/80
@@ -152,7 +137,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [redirect+permissive]
-digest: "Z588FCngxA4"
+digest: "2qbsh_JGj70"
 like: "at/cart:80/shop.Cart for redirect+permissive in hedging"
 except:
   name: backend/shop/cart/80
@@ -196,16 +181,19 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all, redirect]
-digest: "2PVCU8pmGPQ"
+digest: "R1Vx0PVUG1Y"
 like: "at/cart.shop:80/shop.Cart for all in hedging"
 except:
   name: shop/shop.Cart
   alt_stat_name: shop/shop_Cart
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.shop/shop.Cart}}
+  metadata: (removed)
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
-digest: "I4kUv_W21o4"
+digest: "wLfmmYsgETc"
 like: "at/cart:80/shop.Cart for redirect+permissive in hedging"
 except:
   name: shop/shop.Cart
@@ -265,7 +253,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "OQvIkfS73yM"
+digest: "L93micRC1Ew"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -566,11 +554,21 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "89iOPAkL2Xs"
+digest: "odc2EoZhL4Q"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart
       routes:
@@ -643,88 +641,88 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "5uFksXK14ng"
-resource:
+digest: "g8yGw1aCTtA"
+like: "capture/000005d9/4 for redirect in hedging"
+except:
   name: egress
   cluster_specifier_plugins:
     - extension:
-        name: envoy.router.cluster_specifier_plugin.lua
         typed_config:
-          '@type': envoy.extensions.router.cluster_specifiers.lua.v3.LuaConfig
-          default_cluster: unknown
           source_code:
-            inline_string: |
-              local NAMESPACE, MODE = "shop", "all"
-              local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
-
-              local function infrastructure(service)
-                return string.find(service, "^grpc%.health%.") or string.find(service, "^grpc%.reflection%.") or
-                  string.find(service, "^grpc%.channelz%.")
-              end
-
-              -- The form service.namespace:port, in which clusters stand that are not asked for.
-              local function alias(host, port)
-                host = string.match(host, "^([^.]+%.[^.]+)%.svc$") or string.match(host, "^([^.]+%.[^.]+)%.svc%.cluster%.local$") or host
-                if not string.find(host, ".", 1, true) then
-                  host = host .. "." .. NAMESPACE
-                end
-                if port == "" then
-                  port = ":80"
-                end
-                return host .. port
-              end
-
-              local function is_grpc(headers)
-                local start = string.sub(headers:get("content-type") or "", 1, 17)
-                return start == "application/grpc" or start == "application/grpc+" or start == "application/grpc;"
-              end
-
-              function envoy_on_route(call)
-                local headers = call:headers()
-                local authority = string.lower(headers:get(":authority") or "")
-                if #authority > 300 then
-                  return "unknown"
-                end
-                local service = string.match(headers:get(":path") or "", "^/([%a_][%w_.]*)/[%a_][%w_]*$")
-                if service == nil or #service > 255 then
-                  service = ""
-                end
-                local host, port = string.match(authority, "^(.*)(:%d+)$")
-                if host == nil then
-                  host, port = authority, ""
-                end
-                host = string.gsub(host, "%.$", "")
-                local name, rest
-                if loopback[host] then
-                  -- Only the path names the destination, whatever the content type.
-                  if service == "" or infrastructure(service) then
-                    return "unknown"
-                  end
-                  name = NAMESPACE .. "/" .. service
-                else
-                  -- The cluster without a service has all endpoints, and keeps the caller's HTTP version.
-                  if not is_grpc(headers) then
-                    service = ""
-                  end
-                  local target = "at/" .. (MODE == "all" and alias(host, port) or host .. port)
-                  name = target .. "/" .. service
-                  if MODE == "all" and service ~= "" then
-                    rest = target
-                  end
-                end
-                if MODE == "on-demand" or call:getCluster(name) ~= nil then
-                  return name
-                end
-                if rest ~= nil and call:getCluster(rest) ~= nil then
-                  return rest
-                end
-                return "unknown"
-              end
+            inline_string:
+              - local NAMESPACE, MODE = "shop", "all"
+              - local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
+              - (1 unchanged)
+              - local function infrastructure(service)
+              - '  return string.find(service, "^grpc%.health%.") or string.find(service, "^grpc%.reflection%.") or'
+              - '    string.find(service, "^grpc%.channelz%.")'
+              - (2 unchanged)
+              - -- The form service.namespace:port, in which clusters stand that are not asked for.
+              - local function alias(host, port)
+              - '  host = string.match(host, "^([^.]+%.[^.]+)%.svc$") or string.match(host, "^([^.]+%.[^.]+)%.svc%.cluster%.local$") or host'
+              - '  if not string.find(host, ".", 1, true) then'
+              - '    host = host .. "." .. NAMESPACE'
+              - (1 unchanged)
+              - '  if port == "" then'
+              - '    port = ":80"'
+              - (1 unchanged)
+              - '  return host .. port'
+              - (2 unchanged)
+              - local function is_grpc(headers)
+              - '  local start = string.sub(headers:get("content-type") or "", 1, 17)'
+              - (5 unchanged)
+              - '  local authority = string.lower(headers:get(":authority") or "")'
+              - '  if #authority > 300 then'
+              - (2 unchanged)
+              - '  local service = string.match(headers:get(":path") or "", "^/([%a_][%w_.]*)/[%a_][%w_]*$")'
+              - '  if service == nil or #service > 255 then'
+              - '    service = ""'
+              - (1 unchanged)
+              - '  local host, port = string.match(authority, "^(.*)(:%d+)$")'
+              - '  if host == nil then'
+              - '    host, port = authority, ""'
+              - (1 unchanged)
+              - '  host = string.gsub(host, "%.$", "")'
+              - '  local name, rest'
+              - '  if loopback[host] then'
+              - '    -- Only the path names the destination, whatever the content type.'
+              - '    if service == "" or infrastructure(service) then'
+              - '      return "unknown"'
+              - (1 unchanged)
+              - '    name = NAMESPACE .. "/" .. service'
+              - '  else'
+              - '    -- The cluster without a service has all endpoints, and keeps the caller''s HTTP version.'
+              - '    if not is_grpc(headers) then'
+              - '      service = ""'
+              - (1 unchanged)
+              - '    local target = "at/" .. (MODE == "all" and alias(host, port) or host .. port)'
+              - '    name = target .. "/" .. service'
+              - '    if MODE == "all" and service ~= "" then'
+              - '      rest = target'
+              - (2 unchanged)
+              - '  if MODE == "on-demand" or call:getCluster(name) ~= nil then'
+              - '    return name'
+              - (1 unchanged)
+              - '  if rest ~= nil and call:getCluster(rest) ~= nil then'
+              - '    return rest'
+              - (1 unchanged)
+              - '  return "unknown"'
+              - (2 unchanged)
+    - (1 fewer)
+  request_headers_to_remove: (removed)
   response_headers_to_add:
     - append_action: ADD_IF_ABSENT
       header:
         key: grpc-status
         value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
+  typed_per_filter_config:
+    fingerpost.close:
+      source_code:
+        inline_string:
+          - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+          - (30 unchanged)
+          - (79 fewer)
+  vhost_header: (removed)
   virtual_hosts:
     - name: shop/front/80
       domains:
@@ -955,89 +953,39 @@ resource:
         - cart.:80
         - 10.96.0.1
         - 10.96.0.1:80
-      request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
-        - name: by-name
-          match: {path: /shop.Cart/Get, runtime_fraction: {default_value: {}, runtime_key: fingerpost.reachable}}
-          route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
-            hedge_policy: {hedge_on_per_try_timeout: true}
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 2
-              per_try_timeout: 0.020s
-              retry_back_off: {base_interval: 0.001s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request,reset,unavailable
-            timeout: 0s
-        - name: by-name
-          match: {path: /shop.Cart/Get}
-          route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
-            hedge_policy: {hedge_on_per_try_timeout: true}
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 2
-              per_try_timeout: 0.020s
-              retry_back_off: {base_interval: 0.001s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request,reset,unavailable
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
+        - (2 unchanged)
         - name: by-name
           match:
             headers:
               - {name: ':method', invert_match: true, string_match: {exact: POST}}
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            path: (removed)
             prefix: /
+            runtime_fraction: (removed)
           request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
-            idle_timeout: 0s
+            hedge_policy: (removed)
             retry_policy:
-              host_selection_retry_max_attempts: "1000"
               num_retries: 3
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              per_try_timeout: (removed)
+              retry_back_off: {base_interval: 0.025s}
               retry_on: connect-failure,refused-stream,reset-before-request
               retry_priority:
                 name: envoy.retry_priorities.previous_priorities
                 typed_config:
                   '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                   update_frequency: 3
-            timeout: 0s
         - name: by-name
-          match: {prefix: /}
+          match: {path: (removed), prefix: /}
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
-            idle_timeout: 0s
+            hedge_policy: (removed)
             retry_policy:
-              host_selection_retry_max_attempts: "1000"
               num_retries: 7
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              per_try_timeout: (removed)
+              retry_back_off: {base_interval: 0.025s}
               retry_on: connect-failure,refused-stream,reset-before-request
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
+        - (4 fewer)
     - name: egress
       domains: ['*']
       request_body_buffer_limit: "1048576"
@@ -1089,7 +1037,7 @@ resource:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "8cKV1foO4Rs"
+digest: "6Q2VyE1aBx4"
 like: "egress for all in hedging"
 except:
   cluster_specifier_plugins:
@@ -1152,13 +1100,23 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "MigxB74u5QU"
+digest: "sozfdnzATrw"
 like: "egress for redirect in hedging"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/front/80
       routes:

@@ -2,21 +2,25 @@
 ---
 cds: "at/vault.shop:80/"
 clients: [all-stats]
-digest: "o9RElIdCmMY"
+digest: "IwcuOXcKYBQ"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/vault.shop:80/
   alt_stat_name: at/vault_shop:80/
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/vault.shop:80/'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.9:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.9:80'}}}
 ---
 cds: "at/vault.shop:80/shop.Vault"
 clients: [all-stats]
-digest: "DYoQyi9Q21s"
+digest: "eY191LVcwm4"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault.shop:80/shop.Vault
   alt_stat_name: at/vault_shop:80/shop_Vault
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/vault.shop:80/shop.Vault'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.9:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.9:80'}}}
 ---
 cds: "inbound"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
@@ -335,7 +339,7 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 cds: "shop/shop.Vault"
 clients: [all-stats]
 digest: "5xqYRWQpL7w"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: shop/shop.Vault
   alt_stat_name: shop/shop_Vault
@@ -3211,22 +3215,22 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [all-stats]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "inbound"

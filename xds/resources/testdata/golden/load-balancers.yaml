@@ -2,7 +2,7 @@
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "49OE3yKEXO0"
+digest: "2EPsNzhqdQA"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -11,6 +11,8 @@ except:
   lb_policy: MAGLEV
   least_request_lb_config: (removed)
   maglev_lb_config: {table_size: "16381"}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80', kind: hashed}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
   typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {hash_policy: [{header: {header_name: x-user}}]}}
 ---
 cds: "at/stock:80/shop.Stock"
@@ -207,10 +209,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

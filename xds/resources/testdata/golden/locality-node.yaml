@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "WG-7b21-6-M"
+digest: "9ENPWS4Cn-w"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -103,5 +103,5 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "WG-7b21-6-M"
+digest: "9ENPWS4Cn-w"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
@@ -22,13 +22,13 @@ like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "backend/shop/cart/80"
 clients: [all, on-demand]
-digest: "VU0O_g4_1nk"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "9WW7wH3wDcU"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
   alt_stat_name: backend/shop/cart/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "backend/shop/cart/80"
@@ -196,7 +196,7 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "LvSI6YBrkp8"
+digest: "Y0RqDD4rnJQ"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -270,7 +270,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "j5wX-sZABhs"
+digest: "RXYVSSxC2Gk"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -345,13 +345,23 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "K6CHJJIAbSU"
+digest: "GGuNEKtmPB0"
 like: "egress for on-demand in locality-zone"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart/80
       routes:

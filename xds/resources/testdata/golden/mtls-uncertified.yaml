@@ -126,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "MM-sIBypQpk"
+digest: "a_gIe4EFHKw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -185,7 +185,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "K6CHJJIAbSU"
+digest: "GGuNEKtmPB0"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

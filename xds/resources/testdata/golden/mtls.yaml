@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "WG-7b21-6-M"
+digest: "9ENPWS4Cn-w"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
@@ -12,12 +12,14 @@ like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "Pwqt9W8urzc"
+digest: "XrgN_Qug9G8"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
   alt_stat_name: at/stock:80/shop_Stock
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/stock:80/shop.Stock'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [permissive, uncertified, strict]
@@ -30,12 +32,14 @@ except:
 ---
 cds: "at/vault:80/shop.Vault"
 clients: [on-demand]
-digest: "xlq12Xz1lYA"
+digest: "bRYtdv9G6iw"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault:80/shop.Vault
   alt_stat_name: at/vault:80/shop_Vault
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/vault:80/shop.Vault'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.9:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.9:80'}}}
 ---
 cds: "at/vault:80/shop.Vault"
 clients: [permissive, uncertified, strict]
@@ -48,13 +52,13 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "VU0O_g4_1nk"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "9WW7wH3wDcU"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
   alt_stat_name: backend/shop/cart/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "backend/shop/cart/80"
@@ -230,7 +234,7 @@ except: {cluster_name: shop/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "j5wX-sZABhs"
+digest: "RXYVSSxC2Gk"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -305,13 +309,23 @@ except:
 ---
 rds: "egress"
 clients: [permissive, uncertified, strict]
-digest: "K6CHJJIAbSU"
+digest: "GGuNEKtmPB0"
 like: "egress for on-demand in mtls"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart/80
       routes:

@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "IOcruEuINUU"
+digest: "ot0HSVWSFJk"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -22,12 +22,14 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Stock"
 clients: [redirect]
-digest: "En97DLJ3sBM"
+digest: "Wsdu-fTzqLE"
 like: "to/127.1.0.1/shop.Cart for redirect in multi-cluster"
 except:
   name: to/127.1.0.2/shop.Stock
   alt_stat_name: to/127_1_0_2/shop_Stock
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.2/shop.Stock}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 eds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
@@ -62,7 +64,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "MJlAa583KMo"
+digest: "yCL8ABuguz4"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -93,5 +95,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

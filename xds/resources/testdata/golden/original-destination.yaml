@@ -1172,10 +1172,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "Vrt5Jto7MPQ"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

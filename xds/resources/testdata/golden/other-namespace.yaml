@@ -2,7 +2,7 @@
 ---
 cds: "at/users.auth:80/"
 clients: [all]
-digest: "47vRcu7F0-k"
+digest: "i1r2iHOJuhE"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/users.auth:80/
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/users.auth:80/auth.Users"
 clients: [all, on-demand]
-digest: "6jL0-yr9PI8"
+digest: "w_xtuctOl30"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/users.auth:80/auth.Users
@@ -20,12 +20,14 @@ except:
 ---
 cds: "at/web.shop:80/"
 clients: [all]
-digest: "1QJagvHYmlA"
+digest: "sVvf08lDmg8"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/web.shop:80/
   alt_stat_name: at/web_shop:80/
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/web.shop:80/'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "backend/auth/users/80"
 clients: [proxyless]
@@ -42,7 +44,7 @@ except: {name: backend/auth/users/80/auth.Users}
 cds: "shop/auth.Users"
 clients: [all, on-demand]
 digest: "3_GnVDxl1rs"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: shop/auth.Users
   alt_stat_name: shop/auth_Users
@@ -199,10 +201,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

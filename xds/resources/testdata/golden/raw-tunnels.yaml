@@ -59,10 +59,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect+strict]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

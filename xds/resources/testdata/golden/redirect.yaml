@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1"
 clients: [redirect]
-digest: "pj3b1bIQUcM"
+digest: "jDVMPjaHMXM"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: to/127.1.0.1
@@ -32,7 +32,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "Mf7-AtctHbI"
+digest: "AKLmNdwTQko"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -52,7 +52,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "IOcruEuINUU"
+digest: "ot0HSVWSFJk"
 like: "to/127.1.0.1/grpc.health.any for redirect in redirect"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -71,12 +71,13 @@ except:
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect]
 digest: "21pGObXBVZw"
-like: "to/127.1.0.1/grpc.health.any for redirect in redirect"
+like: "to/127.1.0.1/grpc.health.any for redirect+permissive in redirect"
 except:
   name: to/127.1.0.2/shop.Cart
   alt_stat_name: to/127_1_0_2/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.2/shop.Cart}}
   outlier_detection: (removed)
+  transport_socket_matches: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       http_filters:
@@ -272,20 +273,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "Vrt5Jto7MPQ"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

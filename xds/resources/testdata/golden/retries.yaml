@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "IxB8hJf1Wao"
+digest: "Ziy_oQ_olwk"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {budget_percent: {value: 30}, min_retry_concurrency: 10}}]}
@@ -16,20 +16,12 @@ except:
               request_mutations:
                 - append:
                     append_action: OVERWRITE_IF_EXISTS_OR_ADD
-                    header: {key: fingerpost-attempt, value: '%UPSTREAM_HOST%'}
-        - name: envoy.filters.http.lua
+                    header: {key: fingerpost-close, value: attempt %UPSTREAM_HOST%}
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            clear_route_cache: false
-            default_source_code:
-              inline_string: |-
-                local header, namespace, key = "fingerpost-attempt", "fingerpost.attempts", "endpoints"
-                function envoy_on_request(call)
-                  local headers, metadata = call:headers(), call:streamInfo():dynamicMetadata()
-                  local earlier, endpoint = metadata:get(namespace), headers:get(header) or ""
-                  headers:remove(header)
-                  metadata:set(namespace, key, earlier and earlier[key] .. "," .. endpoint or endpoint)
-                end
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
         - name: envoy.filters.http.header_mutation
           typed_config:
             '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
@@ -51,11 +43,14 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [permissive]
-digest: "vTeam9Vcluo"
+digest: "YzKBzwHrucM"
 like: "at/cart:80/shop.Cart for on-demand in retries"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
+  metadata: (removed)
   outlier_detection: {consecutive_gateway_failure: 5, enforcing_consecutive_gateway_failure: 100}
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -72,19 +67,7 @@ except:
           max_session_keys: 0
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            clear_route_cache: (removed)
-            default_source_code:
-              inline_string:
-                - function envoy_on_response(call)
-                - '  if call:headers():get("fingerpost-retry") then'
-                - '    call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)'
-                - '  end'
-                - (1 unchanged)
-                - (2 fewer)
-        - (4 unchanged)
+      http_filters: [{name: fingerpost.refused, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}, (5 unchanged)]
       outlier_detection: {error_matcher: {http_response_headers_match: {headers: [{name: fingerpost-retry, present_match: true}]}}}
       retry_policy:
         retriable_headers: [{name: fingerpost-retry, present_match: true}]
@@ -102,16 +85,19 @@ like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "bdkbnevfukQ"
+digest: "g8G6zxV4JEo"
 like: "at/cart:80/shop.Cart for on-demand in retries"
 except:
   name: shop/shop.Cart
   alt_stat_name: shop/shop_Cart
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.shop/shop.Cart}}
+  metadata: (removed)
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
-digest: "9OA0rRw1XQc"
+digest: "yLpr3Y6rma8"
 like: "at/cart:80/shop.Cart for permissive in retries"
 except:
   name: shop/shop.Cart
@@ -126,7 +112,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 cds: "shop/shop.Stock"
 clients: [on-demand]
 digest: "KDQzva-zK0E"
-like: "at/cart:80/shop.Cart for on-demand in retries"
+like: "shop/shop.Cart for on-demand in retries"
 except:
   name: shop/shop.Stock
   alt_stat_name: shop/shop_Stock
@@ -146,7 +132,7 @@ except:
 ---
 cds: "shop/shop.Stock"
 clients: [permissive]
-digest: "Q-8OSNcnX6M"
+digest: "n8Oxn52SlV4"
 like: "at/cart:80/shop.Cart for permissive in retries"
 except:
   name: shop/shop.Stock
@@ -155,7 +141,7 @@ except:
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.tls_bias.shop/shop.Stock}}
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters: [(2 unchanged), (3 fewer)]
+      http_filters: [(2 unchanged), (4 fewer)]
       retry_policy:
         num_retries: 0
         retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
@@ -287,10 +273,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

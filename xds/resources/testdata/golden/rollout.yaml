@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Wishlist"
 clients: [all]
-digest: "sKlpMreNlAs"
+digest: "mr6WZYj0iDQ"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80/shop.Wishlist
@@ -53,7 +53,7 @@ like: "shop/shop.Cart for on-demand in defaults"
 cds: "shop/shop.Wishlist"
 clients: [all]
 digest: "_lqPXMYqMjs"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: shop/shop.Wishlist
   alt_stat_name: shop/shop_Wishlist
@@ -61,7 +61,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "Mf7-AtctHbI"
+digest: "AKLmNdwTQko"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -71,7 +71,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Wishlist"
 clients: [redirect]
-digest: "M6engfz9OOw"
+digest: "mLFWaHWKwIo"
 like: "to/127.1.0.1/grpc.health.any for redirect in rollout"
 except:
   name: to/127.1.0.1/shop.Wishlist
@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "uE2qGa1VyFg"
+digest: "tw8ZcsjMArI"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -473,10 +473,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

@@ -2,12 +2,14 @@
 ---
 cds: "backend/shop/web/80"
 clients: [on-demand]
-digest: "hbcc7swjI60"
+digest: "dJVHLVbivec"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/web/80
   alt_stat_name: backend/shop/web/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/web/80}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.3:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.3:80'}}}
 ---
 cds: "backend/shop/web/80"
 clients: [permissive]
@@ -21,7 +23,7 @@ except:
 cds: "mirror/http/shop/canary/80"
 clients: [on-demand]
 digest: "OCz-s-UUBOg"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: mirror/http/shop/canary/80
   alt_stat_name: mirror/http/shop/canary/80
@@ -35,7 +37,7 @@ except:
 ---
 cds: "mirror/http/shop/canary/80"
 clients: [permissive]
-digest: "D32jGwp06zE"
+digest: "b4Hf3I3T_AQ"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: mirror/http/shop/canary/80
@@ -49,16 +51,7 @@ except:
       common_http_protocol_options: {max_stream_duration: 60s}
       explicit_http_config: {http2_protocol_options: {initial_stream_window_size: 16777216}}
       http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            default_source_code:
-              inline_string: |-
-                function envoy_on_response(call)
-                  if call:headers():get("fingerpost-retry") then
-                    call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
-                  end
-                end
+        - {name: fingerpost.refused, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
         - name: envoy.filters.http.upstream_codec
           typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
       outlier_detection: {error_matcher: {http_response_headers_match: {headers: [{name: fingerpost-retry, present_match: true}]}}}
@@ -107,7 +100,7 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "9p8G6I22OeM"
+digest: "57x0MXYMuuI"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -198,13 +191,23 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "8nspNoh6pvU"
+digest: "SXdy5lhK9Wk"
 like: "egress for on-demand in route-filters"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/web/80
       routes:

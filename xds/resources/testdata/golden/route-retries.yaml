@@ -2,16 +2,16 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "bmdTrYYgw6g"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "xtC_QJenrCQ"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
   alt_stat_name: backend/shop/cart/80
   circuit_breakers: {thresholds: [{retry_budget: {min_retry_concurrency: 10}}]}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80}}
-  transport_socket_matches: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      common_http_protocol_options: {idle_timeout: 300s}
       http_filters:
         - name: envoy.filters.http.header_mutation
           typed_config:
@@ -20,20 +20,12 @@ except:
               request_mutations:
                 - append:
                     append_action: OVERWRITE_IF_EXISTS_OR_ADD
-                    header: {key: fingerpost-attempt, value: '%UPSTREAM_HOST%'}
-        - name: envoy.filters.http.lua
+                    header: {key: fingerpost-close, value: attempt %UPSTREAM_HOST%}
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            clear_route_cache: false
-            default_source_code:
-              inline_string: |-
-                local header, namespace, key = "fingerpost-attempt", "fingerpost.attempts", "endpoints"
-                function envoy_on_request(call)
-                  local headers, metadata = call:headers(), call:streamInfo():dynamicMetadata()
-                  local earlier, endpoint = metadata:get(namespace), headers:get(header) or ""
-                  headers:remove(header)
-                  metadata:set(namespace, key, earlier and earlier[key] .. "," .. endpoint or endpoint)
-                end
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
         - name: envoy.filters.http.header_mutation
           typed_config:
             '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
@@ -48,11 +40,14 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [permissive]
-digest: "peI-0YgN_qo"
+digest: "92bE16-wyG4"
 like: "backend/shop/cart/80 for on-demand in route-retries"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.tls_bias.backend/shop/cart/80}}
+  metadata: (removed)
   outlier_detection: {consecutive_gateway_failure: 5, enforcing_consecutive_gateway_failure: 100}
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -69,19 +64,7 @@ except:
           max_session_keys: 0
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            clear_route_cache: (removed)
-            default_source_code:
-              inline_string:
-                - function envoy_on_response(call)
-                - '  if call:headers():get("fingerpost-retry") then'
-                - '    call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)'
-                - '  end'
-                - (1 unchanged)
-                - (2 fewer)
-        - (4 unchanged)
+      http_filters: [{name: fingerpost.refused, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}, (5 unchanged)]
       outlier_detection: {error_matcher: {http_response_headers_match: {headers: [{name: fingerpost-retry, present_match: true}]}}}
 ---
 cds: "backend/shop/cart/80"
@@ -125,7 +108,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "73TJzP8CgLU"
+digest: "3Suf5tujUi8"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -173,13 +156,23 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "Z6l_IpDNOw4"
+digest: "MU5LLTD9O7U"
 like: "egress for on-demand in route-retries"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart/80
       routes:

@@ -2,21 +2,25 @@
 ---
 cds: "at/logs:80/shop.Logs"
 clients: [on-demand]
-digest: "--M73M8mpsE"
+digest: "__npQOxH0vo"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/logs:80/shop.Logs
   alt_stat_name: at/logs:80/shop_Logs
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/logs:80/shop.Logs'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.3:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.3:80'}}}
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "Pwqt9W8urzc"
+digest: "XrgN_Qug9G8"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
   alt_stat_name: at/stock:80/shop_Stock
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/stock:80/shop.Stock'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 eds: "at/logs:80/shop.Logs"
 clients: [on-demand]
@@ -73,5 +77,5 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

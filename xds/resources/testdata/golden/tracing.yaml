@@ -2,18 +2,18 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "fingerpost-tracing"
 clients: [all]
 digest: "kH_HkRk3H8k"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: fingerpost-tracing
   alt_stat_name: (removed)
@@ -477,5 +477,5 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"

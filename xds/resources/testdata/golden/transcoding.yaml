@@ -2,18 +2,18 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "VU0O_g4_1nk"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "9WW7wH3wDcU"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
   alt_stat_name: backend/shop/cart/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [on-demand]
-digest: "4ZUV5KY5Adw"
+digest: "ec52252JdUk"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: backend/shop/cart/80/shop.Cart
@@ -36,7 +36,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Oh2NZu5jpDU"
+digest: "VyV1dDWurr4"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:

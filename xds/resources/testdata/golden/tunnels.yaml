@@ -13,7 +13,7 @@ like: "original-grpc for redirect in defaults"
 cds: "tcp/127.1.0.1"
 clients: [redirect]
 digest: "IWEWqe6KMqo"
-like: "at/cart.shop:80/ for all in defaults"
+like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: tcp/127.1.0.1
   alt_stat_name: tcp/127_1_0_1
@@ -24,6 +24,7 @@ except:
   outlier_detection: (removed)
   per_connection_buffer_limit_bytes: 131072
   transport_socket: {name: fingerpost.module.tcp, typed_config: {transport_socket_name: tcp}}
+  transport_socket_matches: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 10.500s}}
   upstream_bind_config: {socket_options: [{name: "12", int_value: "4", level: "1"}]}
@@ -64,7 +65,7 @@ resource: {name: tcp/127.1.0.9, alt_stat_name: tcp/127_1_0_9, type: STATIC}
 cds: "tunnel/127.1.0.1"
 clients: [redirect]
 digest: "sgPf5R7Ah38"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: tunnel/127.1.0.1
   alt_stat_name: tunnel/127_1_0_1
@@ -163,20 +164,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "Vrt5Jto7MPQ"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "hvctjQqYuik"
+digest: "zrJU0fX5zNw"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

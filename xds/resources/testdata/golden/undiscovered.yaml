@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80"
 clients: [all]
-digest: "dVAUBSZ8RSM"
+digest: "Sze0M5H3tTg"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80
@@ -11,12 +11,12 @@ except:
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Other"
@@ -116,10 +116,10 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "nvytthCpSwg"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "TfVegNrsex4"
+digest: "BhRC-8yKzTU"
 like: "egress for redirect+permissive in defaults"

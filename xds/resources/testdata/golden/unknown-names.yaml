@@ -157,5 +157,5 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "6BT_HsLPwOA"
 like: "egress for on-demand in defaults"

@@ -2,41 +2,45 @@
 ---
 cds: "at/canary.shop:80/"
 clients: [all]
-digest: "tVSKzcqzp2M"
+digest: "FXYtWvhiHjM"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/canary.shop:80/
   alt_stat_name: at/canary_shop:80/
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/canary.shop:80/'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "at/canary.shop:80/shop.Cart"
 clients: [all]
-digest: "Wp8KTqpBvds"
+digest: "aQz29A1kbTs"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/canary.shop:80/shop.Cart
   alt_stat_name: at/canary_shop:80/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.bias.at/canary.shop:80/shop.Cart'}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.2:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.2:80'}}}
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "2dAVcJCd8tc"
+digest: "MR6Zqmb7DqA"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "mTwu8CbNRfY"
+digest: "jkuTTMNgcGI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "backend/shop/canary/80"
 clients: [all, redirect]
-digest: "XP2WoeoJ0J0"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "4bJ0iw9jSlc"
+like: "at/canary.shop:80/ for all in weighted-routes"
 except:
   name: backend/shop/canary/80
   alt_stat_name: backend/shop/canary/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/canary/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "backend/shop/canary/80"
@@ -57,7 +61,7 @@ except: {name: backend/shop/canary/80}
 ---
 cds: "backend/shop/canary/80/shop.Cart"
 clients: [all, redirect]
-digest: "yiG2jZ4aS8s"
+digest: "ULG0UEpB_W8"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/canary/80/shop.Cart
@@ -81,12 +85,14 @@ except: {name: backend/shop/canary/80/shop.Cart}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [all, redirect]
-digest: "iRJXtsxDnBY"
+digest: "DINUouW2s3c"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/cart/80/shop.Cart
   alt_stat_name: backend/shop/cart/80/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80/shop.Cart}}
+  metadata: {filter_metadata: {fingerpost.module.fallback: {addresses: '10.96.0.1:80'}}}
+  transport_socket: {typed_config: {transport_socket_config: {value: '10.96.0.1:80'}}}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [redirect+permissive]
@@ -262,7 +268,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "TnqXubSEbDI"
+digest: "ZvKuiorQbr8"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -381,11 +387,21 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "MqXoNaQiva8"
+digest: "nKH3lrtU6tg"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart/80
       routes:
@@ -440,7 +456,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "fVYGF5s8ouQ"
+digest: "YI1ZUlLssdE"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -576,7 +592,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "OR1crXEhX5o"
+digest: "MG-9jl7AN8E"
 like: "egress for all in weighted-routes"
 except:
   request_headers_to_remove: [fingerpost-reentry]
@@ -659,13 +675,23 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "eldGBjYwYlw"
+digest: "cODwcqReWEY"
 like: "egress for redirect in weighted-routes"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [fingerpost-retry]
+  typed_per_filter_config:
+    fingerpost.refused:
+      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+      source_code:
+        inline_string: |-
+          function envoy_on_response(call)
+            if call:headers():get("fingerpost-retry") then
+              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+            end
+          end
   virtual_hosts:
     - name: shop/cart/80
       routes:
