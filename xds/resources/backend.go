@@ -152,7 +152,7 @@ func (c *Compiler) limitEndpoints(b, old *backend) {
 // setBackend replaces a compiled backend, or removes it if compiled is nil. c.mu must be held.
 func (c *Compiler) setBackend(s *routedService, name clustername.Backend, compiled *backend) {
 	if compiled == nil {
-		c.releaseKeptBackend(name, cmp.Or(s.backends[name], &backend{}).cluster.ClusterIP)
+		c.releaseKeptBackend(name)
 	}
 	if old := s.backends[name]; old != nil {
 		c.backendBytes.Add(old.use.namespace, -old.endpointBytes())

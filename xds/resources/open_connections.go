@@ -3,6 +3,7 @@ package resources
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
@@ -25,7 +26,8 @@ type keptPods struct {
 	endpoints.LastReady
 	key        string
 	clusters   int
-	isHeadless bool // it was, when it last existed
+	isHeadless bool             // it was, when it last existed
+	clusterIPs []netip.AddrPort // of a route backend
 	// updatedUntil is when the last cluster stopped updating it, and zero while one does.
 	updatedUntil             time.Time
 	idleSince, refusingSince time.Time // zero until the next [Compiler.ExpireClusters]
@@ -143,16 +145,33 @@ func (x *keptIndex) update(r *endpoints.Resolver, k *keptPods, t *endpoints.Targ
 	}
 }
 
-// inheritFromBackend is for the authority of a deleted Service, whose calls went to the backend of its route until now.
-func (x *keptIndex) inheritFromBackend(k *keptPods, t *endpoints.Target) {
-	for _, subject := range t.Subjects {
-		backend := clustername.Backend{Service: subject.Service, Port: cmp.Or(t.Port, 80)}
-		if from := x.idle[keyOfBackend(backend)]; from != nil {
-			k.LastReady = from.Clone()
-			k.updatedUntil = from.updatedUntil
-			return
+// inheritFromBackend is for a cluster of a deleted Service, whose calls went to the backend of its route until now. c.mu must
+// be held.
+func (c *Compiler) inheritFromBackend(q *requestedCluster, t *endpoints.Target) {
+	if from := c.formerBackend(q.ref, t); from != nil {
+		q.kept.LastReady = from.Clone()
+		q.kept.updatedUntil = from.updatedUntil
+	}
+}
+
+// formerBackend returns the pods of a backend that no table uses any longer, or nil. c.mu must be held.
+func (c *Compiler) formerBackend(ref clustername.Ref, t *endpoints.Target) *keptPods {
+	if !ref.Number.IsValid() {
+		for _, subject := range t.Subjects {
+			backend := clustername.Backend{Service: subject.Service, Port: cmp.Or(t.Port, 80)}
+			if k := c.keptPods.idle[keyOfBackend(backend)]; k != nil {
+				return k
+			}
+		}
+		return nil
+	}
+	to, _ := c.options.Destination(ref.Number)
+	for _, k := range c.keptPods.idle {
+		if slices.Contains(k.clusterIPs, to) {
+			return k
 		}
 	}
+	return nil
 }
 
 // holdKeptPods gives a new requested cluster the pods of its destination. c.mu must be held.
@@ -180,8 +199,8 @@ func (c *Compiler) keepOpenConnections(r *endpoints.Resolver, q *requestedCluste
 	}
 	if t.Reason == "" {
 		q.kept.isHeadless = q.isHeadless
-	} else if !q.ref.Number.IsValid() && !q.kept.HasPods() {
-		c.keptPods.inheritFromBackend(q.kept, t)
+	} else if !q.kept.HasPods() {
+		c.inheritFromBackend(q, t)
 	}
 	c.keptPods.update(r, q.kept, t, q.ref.IsShared())
 	if q.ref.Number.IsValid() || q.kept.isHeadless {
@@ -225,6 +244,10 @@ func (c *Compiler) keepBackend(r *endpoints.Resolver, s *routedService, name clu
 		}
 		put(&c.keptPods.backends, name, w)
 	}
+	w.pods.clusterIPs = nil
+	for _, ip := range s.service.ClusterIPs {
+		w.pods.clusterIPs = append(w.pods.clusterIPs, netip.AddrPortFrom(ip.Unmap(), name.Port))
+	}
 	c.keptPods.update(r, w.pods, t, false)
 	c.keptPods.setRefusing(w.pods, t.IsUnready)
 	c.dependents.set(&w.dependent, t.Subjects)
@@ -236,9 +259,8 @@ type keptBackend struct {
 	pods *keptPods
 }
 
-// releaseKeptBackend undoes [Compiler.keepBackend]. If the Service or its route was deleted, the calls of its open
-// connections are about to request the cluster of its address, which therefore inherits the pods. c.mu must be held.
-func (c *Compiler) releaseKeptBackend(name clustername.Backend, ip endpoints.ClusterIP) {
+// releaseKeptBackend undoes [Compiler.keepBackend]. c.mu must be held.
+func (c *Compiler) releaseKeptBackend(name clustername.Backend) {
 	w := c.keptPods.backends[name]
 	if w == nil {
 		return
@@ -246,12 +268,6 @@ func (c *Compiler) releaseKeptBackend(name clustername.Backend, ip endpoints.Clu
 	delete(c.keptPods.backends, name)
 	c.dependents.remove(&w.dependent)
 	c.keptPods.release(w.pods)
-	for _, addr := range []netip.AddrPort{ip.Addr, netip.AddrPortFrom(ip.OtherAddr, ip.Addr.Port())} {
-		if number, ok := c.options.Number(addr); ok && c.keptPods.byKey[keyOfNumber(number)] == nil {
-			c.keptPods.addIdle(&keptPods{key: keyOfNumber(number), LastReady: w.pods.Clone()})
-			c.keptPods.changes.OfUnready++
-		}
-	}
 }
 
 // KeptAddrs returns the addresses of the Services whose open connections would survive their deletion, or have.
@@ -260,13 +276,19 @@ func (c *Compiler) KeptAddrs() map[netip.Addr]bool {
 	defer c.mu.RUnlock()
 	addrs := map[netip.Addr]bool{}
 	for key, k := range c.keptPods.byKey {
-		number, err := netip.ParseAddr(key)
-		if err != nil || !k.HasPods() {
+		_, staysSplit := c.keptPods.split[key]
+		hasEndpoints := k.clusters > 0 && !k.IsKeeping()
+		if !k.HasPods() || k.IsSplit() && !staysSplit && !hasEndpoints {
 			continue
 		}
-		_, staysSplit := c.keptPods.split[key]
-		isServed := !k.IsSplit() || staysSplit || k.clusters > 0 && !k.IsKeeping()
-		if to, ok := c.options.Destination(number); ok && isServed {
+		for _, to := range k.clusterIPs {
+			addrs[to.Addr()] = true
+		}
+		number, err := netip.ParseAddr(key)
+		if err != nil {
+			continue
+		}
+		if to, ok := c.options.Destination(number); ok {
 			addrs[to.Addr()] = true
 		}
 	}

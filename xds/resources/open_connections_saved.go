@@ -2,6 +2,7 @@ package resources
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/xds/endpoints"
@@ -11,8 +12,9 @@ import (
 // cannot tell which pods were ready last, or belonged to a deleted Service.
 type SavedDestination struct {
 	// Key is a redirect address, a namespace and an authority, or the name of a route backend.
-	Key        string `json:"key"`
-	IsHeadless bool   `json:"headless,omitzero"`
+	Key        string           `json:"key"`
+	IsHeadless bool             `json:"headless,omitzero"`
+	ClusterIPs []netip.AddrPort `json:"clusterIPs,omitzero"` // of a route backend
 	endpoints.SavedPods
 }
 
@@ -36,7 +38,7 @@ func (c *Compiler) SaveKeptPods() []SavedDestination {
 	saved := []SavedDestination{}
 	for _, key := range slices.Sorted(maps.Keys(c.keptPods.byKey)) {
 		if k := c.keptPods.byKey[key]; k.HasPods() {
-			saved = append(saved, SavedDestination{Key: key, IsHeadless: k.isHeadless, SavedPods: k.Save()})
+			saved = append(saved, SavedDestination{Key: key, IsHeadless: k.isHeadless, ClusterIPs: k.clusterIPs, SavedPods: k.Save()})
 		}
 	}
 	return saved
@@ -49,7 +51,7 @@ func (c *Compiler) RestoreKeptPods(saved []SavedDestination) {
 	defer c.mu.Unlock()
 	for _, d := range saved {
 		if c.keptPods.byKey[d.Key] == nil {
-			c.keptPods.addIdle(&keptPods{key: d.Key, isHeadless: d.IsHeadless, LastReady: d.Restore()})
+			c.keptPods.addIdle(&keptPods{key: d.Key, isHeadless: d.IsHeadless, clusterIPs: d.ClusterIPs, LastReady: d.Restore()})
 		}
 	}
 }

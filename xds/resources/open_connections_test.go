@@ -95,9 +95,6 @@ func TestOpenConnectionsKeepTheirPodsOnEveryPath(t *testing.T) {
 		{"port 15001 with a route", "deleted", true, backendCluster, authorityCluster, "10.0.0.1 old"},
 	} {
 		for _, restart := range []string{"never", "before", "after"} {
-			if restart == "before" && c.before != c.after {
-				continue // the next agent does not know the route's addresses
-			}
 			t.Run(c.name+"/"+c.loss+"/restart "+restart, func(t *testing.T) {
 				m := newSharedMesh(t)
 				m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "users-b"})
