@@ -1,6 +1,8 @@
 package endpoints
 
 import (
+	"net/netip"
+
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -41,14 +43,20 @@ type Settings struct {
 	// ClosesCallers makes the sidecar send GOAWAY to an application that calls the cluster, as a server does when it
 	// shuts down.
 	ClosesCallers bool
-	// IsUnready is set if the pods only keep the calls of open connections. These get GOAWAY if the pods are gone.
+	// IsUnready is set if the pods only keep the calls of open connections. Without a Refusal, these get GOAWAY if the
+	// pods are gone.
 	IsUnready bool
+	Refusal   Refusal
 	// IsDialedPod is set for the redirected gRPC calls to a pod's address. If the pod cannot be reached, they fail at once
 	// and end their connection, and the next connection is not proxied.
 	IsDialedPod bool
 	// IsHeadless is set if the calls may come through the addresses of a headless Service's pods. They end their connection
 	// if they reach no pod, so that the client resolves the name again.
 	IsHeadless bool
+	// ClusterIP is set for a sidecar without mTLS, even while that address is not among the endpoints.
+	ClusterIP ClusterIP
+	// HasSessions is set if a route with session persistence may use the cluster.
+	HasSessions bool
 	// StreamLimit is the lowest [Endpoint.StreamLimit] or that of the policy, or 0 if there is none.
 	StreamLimit uint8
 	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.
@@ -57,6 +65,12 @@ type Settings struct {
 	Weighing Weighing
 	// AvoidsLeastRequest is for proxyless clients, whose least request would count idle streams.
 	AvoidsLeastRequest bool
+}
+
+// ClusterIP is the virtual address of a Service port, as an [Endpoint] has it. The zero value means none.
+type ClusterIP struct {
+	Addr      netip.AddrPort
+	OtherAddr netip.Addr
 }
 
 // Equal reports whether the settings have the same values.

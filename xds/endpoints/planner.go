@@ -27,10 +27,15 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		MostlyHTTP2:   c.MostlyHTTP2,
 		ClosesCallers: c.ClosesCallers,
 		IsUnready:     c.IsUnready,
+		Refusal:       c.Refusal,
 		IsDialedPod:   c.IsDialedPod,
 		IsHeadless:    c.IsHeadless,
+		HasSessions:   c.HasSessions,
 		StreamLimit:   c.streamLimit(),
 	}}
+	if client == (Client{}) {
+		p.ClusterIP = c.ClusterIP
+	}
 	es, picking := pl.Steering.apply(c, client)
 	p.Bias = picking.Bias
 	if len(es) > 0 && es[0].Host != "" {

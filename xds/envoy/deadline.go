@@ -62,7 +62,6 @@ func addDeadlineStatus(m *hcmv3.HttpConnectionManager) {
 	})}
 }
 
-
 func deadlineStatusHeader() *corev3.HeaderValueOption {
 	return &corev3.HeaderValueOption{
 		Header:       &corev3.HeaderValue{Key: "grpc-status", Value: deadlineStatus},

@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"maps"
 	"net/netip"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -32,7 +33,10 @@ func RecentTable(t model.Table) *routev3.RouteConfiguration {
 		Name:                   Recent,
 		VhostHeader:            reentryHeader,
 		RequestHeadersToRemove: []string{reentryHeader},
-		TypedPerFilterConfig:   withoutOnDemand,
+	}
+	if len(t.Destinations) > 0 { // an empty table needs no interpreter
+		table.TypedPerFilterConfig = scriptConfig(nil)
+		maps.Copy(table.TypedPerFilterConfig, withoutOnDemand)
 	}
 	for _, d := range t.Destinations {
 		table.VirtualHosts = append(table.VirtualHosts, VirtualHost(d.Name, []string{d.Name}, d.Routes))

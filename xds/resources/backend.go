@@ -50,6 +50,7 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, name nodecache.Name, a
 		}
 		view := cmp.Or(r.Service(name), &nodecache.ServiceView{KubeService: service}) // its deletion may be postponed
 		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
+		c.keepBackend(r, service, b, &t)
 		compiled := &backend{
 			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},
 			policy:   policy,
@@ -58,6 +59,12 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, name nodecache.Name, a
 		}
 		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.Transcodes)
 		compiled.cluster.IsHeadless = view.BalancesPods && b.Mirror == ""
+		compiled.cluster.IsUnready = t.IsUnready
+		compiled.cluster.Refusal = t.Refusal
+		if b.Mirror == "" {
+			compiled.cluster.ClusterIP = t.VirtualAddrs()
+			compiled.cluster.HasSessions = c.routes.HasSessions(name)
+		}
 		if use.Retries {
 			compiled.cluster.Policy = envoy.WithoutRetries(policy)
 		}
@@ -84,6 +91,9 @@ func (c *Compiler) limitEndpoints(b, old *backend) {
 
 // setBackend replaces a compiled backend, or removes it if compiled is nil. c.mu must be held.
 func (c *Compiler) setBackend(name clustername.Backend, compiled *backend) {
+	if compiled == nil {
+		c.releaseKeptBackend(name)
+	}
 	ofService := c.backends[name.Service]
 	if old := ofService[name]; old != nil {
 		c.backendBytes.Add(old.use.Namespace, -old.endpointBytes())

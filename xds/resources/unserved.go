@@ -163,6 +163,7 @@ func (c *Compiler) ExpireClusters(now time.Time) xds.Update {
 		c.followRoutes(r, changes)
 		c.dependents.compileStale(r)
 	}
+	c.expireKeptPods(now)
 	for id, n := range c.unserved.active {
 		keep := keepUnknown
 		switch q := c.requested[id]; {

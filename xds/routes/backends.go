@@ -58,6 +58,19 @@ func (x *Index) Backends(name nodecache.Name) ([]clustername.Backend, map[cluste
 	return slices.SortedFunc(maps.Keys(s.references), clustername.Backend.Compare), s.uses()
 }
 
+// HasSessions reports whether a route that references one of the [Index.Backends] of a Service has session persistence.
+func (x *Index) HasSessions(name nodecache.Name) bool {
+	hasSession := func(rule nodecache.RouteRule) bool { return rule.Session != nil }
+	for parent := range x.services[name].usedBy {
+		for _, route := range x.services[parent].routes {
+			if slices.ContainsFunc(route.Rules, hasSession) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // HasBackend reports whether a namespace's tables reference a backend. isLoaded is false if only those for
 // [Clients.AllClusters] do.
 func (x *Index) HasBackend(namespace string, b clustername.Backend) (isLoaded, ok bool) {

@@ -64,9 +64,10 @@ type Index struct {
 	descriptors map[string]*descriptorSet
 	unlinked    []*nodecache.PortInfo
 	// split holds the addresses of the Service ports whose pods serve different gRPC services.
-	split    map[nodecache.Name][]netip.AddrPort
-	unsplit  map[nodecache.Name]struct{} // those for which split has no room
-	headless headlessIndex
+	split     map[nodecache.Name][]netip.AddrPort
+	unsplit   map[nodecache.Name]struct{} // those for which split has no room
+	keptSplit map[string]netip.AddrPort   // see [Index.KeepSplit]
+	headless  headlessIndex
 	// hasNumbers is set once sidecars need tables for redirected calls.
 	hasNumbers bool
 

@@ -46,8 +46,9 @@ func (x *Index) roomForSplit(service nodecache.Name) int {
 // SplitAddrs returns the split destinations, sorted.
 func (x *Index) SplitAddrs() []netip.AddrPort {
 	addrs := slices.Concat(slices.Collect(maps.Values(x.split))...)
+	addrs = slices.AppendSeq(addrs, maps.Values(x.keptSplit))
 	slices.SortFunc(addrs, netip.AddrPort.Compare)
-	return addrs
+	return slices.Compact(addrs)
 }
 
 // IsShared reports whether a destination is neither split nor hedged.
@@ -62,5 +63,24 @@ func (x *Index) IsShared(to netip.AddrPort) bool {
 			return false
 		}
 	}
-	return true
+	return !slices.Contains(slices.Collect(maps.Values(x.keptSplit)), to)
 }
+
+// KeepSplit keeps a destination split even if its Service is gone, until it is called with the same key and the zero
+// address.
+func (x *Index) KeepSplit(key string, to netip.AddrPort) {
+	if x.keptSplit[key] == to {
+		return
+	}
+	if to.IsValid() {
+		put(&x.keptSplit, key, to)
+	} else {
+		delete(x.keptSplit, key)
+	}
+	for namespace := range x.callers {
+		x.markStale(namespace, staleSharedTable|x.urgencyOf(namespace))
+	}
+}
+
+// StaysSplit reports whether [Index.KeepSplit] has an address for the key.
+func (x *Index) StaysSplit(key string) bool { return x.keptSplit[key].IsValid() }

@@ -1,5 +1,6 @@
 #include "fake.h"
 
+#include "../src/lease.h"
 #include "../src/timer.h"
 
 struct slice script;
@@ -232,6 +233,9 @@ bool stream_body_append(struct envoy_stream *s, enum body_type, struct slice b) 
 bool stream_set_header(struct envoy_stream *, enum header_type, struct slice, struct slice) { return true; }
 void stream_set_metadata(struct envoy_stream *, struct slice, struct slice, struct slice) {}
 uint64_t stream_upstream_id(struct envoy_stream *) { return 0; }
+bool stream_metadata(struct envoy_stream *, enum metadata_source, struct slice, struct slice, struct slice *) { return false; }
+bool stream_prefer_endpoint(struct envoy_stream *, struct slice, bool) { return true; }
+void stream_continue_request(struct envoy_stream *) {}
 void stream_continue_response(struct envoy_stream *) {}
 void stream_reset(struct envoy_stream *, enum reset_reason, struct slice) {}
 
@@ -245,6 +249,14 @@ bool accepted_bytes(struct envoy_accepted *a, struct slice *first)
 
 int64_t accepted_fd(struct envoy_accepted *) { return -1; }
 void accepted_set_protocols(struct envoy_accepted *, struct slice *, size_t) {}
+
+// The sidecar always has its lease, so these replace lease.c.
+
+_Atomic int64_t lease_lost_ms;
+int64_t now_ms() { return 1; }
+struct watch *watch_lease(struct envoy_filter *) { return nullptr; }
+void end_watch(struct watch *) {}
+void check_lease() {}
 
 // The script decides when a filter wakes, so these replace timer.c.
 

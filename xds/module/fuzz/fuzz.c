@@ -46,7 +46,9 @@ static size_t next_limit()
 static void fuzz_server_socket()
 {
 	struct envoy_socket envoy = {};
-	void *s = HOOK(transport_socket_new)(HOOK(transport_socket_factory_config_new)(nullptr, text("server"), text(""), true), &envoy);
+	void *config = HOOK(transport_socket_factory_config_new)(nullptr, text("server"), text("10.96.0.1:80"), true);
+	void *s = HOOK(transport_socket_new)(config, &envoy);
+	HOOK(transport_socket_factory_config_destroy)(config);
 	struct bytes requests = {};
 	struct bytes all_requests = {};
 	struct bytes responses = {};
@@ -267,7 +269,10 @@ static void start_calls(struct envoy_connection *)
 			continue;
 		c->envoy.is_grpc = next_byte() < 224;
 		c->envoy.timeout = take(&script, next_byte() % 11);
-		c->filter = HOOK(http_filter_new)(HOOK(http_filter_config_new)(nullptr, text("outbound"), text("")), &c->envoy);
+		static const void *form;
+		if (!form)
+			form = HOOK(http_filter_config_new)(nullptr, text("outbound"), text(""));
+		c->filter = HOOK(http_filter_new)(form, &c->envoy);
 		HOOK(http_filter_response_headers)(nullptr, c->filter, false);
 	}
 }

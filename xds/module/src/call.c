@@ -7,12 +7,15 @@
 #include <time.h>
 
 #include "caller.h"
+#include "fallback.h"
 #include "frames.h"
+#include "lease.h"
 #include "messages.h"
 #include "timer.h"
 
 struct form {
 	bool is_outbound;
+	struct watch *lease; // only if it is
 };
 
 struct call {
@@ -29,6 +32,7 @@ struct call {
 	// What replaces the status of Envoy's own response, if the server did not respond.
 	const struct status *failure;
 	struct messages messages;
+	struct fallback fallback;
 };
 
 static struct slice header(struct call *c, enum header_type type, const char *name)
@@ -149,13 +153,27 @@ static bool must_hold_trailers(struct call *c)
 	return c->messages.unread > 0 || await_end_of_request(c);
 }
 
-EXPORT const struct form *HOOK(http_filter_config_new)(void *, struct slice name, struct slice)
+EXPORT struct form *HOOK(http_filter_config_new)(struct envoy_filter *envoy, struct slice name, struct slice)
 {
-	static const struct form outbound = {.is_outbound = true};
-	static const struct form inbound = {};
-	if (equals(name, "outbound"))
-		return &outbound;
-	return equals(name, "inbound") ? &inbound : nullptr;
+	if (!equals(name, "outbound") && !equals(name, "inbound"))
+		return nullptr;
+	struct form *form = allocate(sizeof *form);
+	form->is_outbound = equals(name, "outbound");
+	if (form->is_outbound)
+		form->lease = watch_lease(envoy);
+	return form;
+}
+
+EXPORT void HOOK(http_filter_config_scheduled)(void *, struct form *, uint64_t)
+{
+	check_lease();
+}
+
+EXPORT void HOOK(http_filter_config_destroy)(struct form *form)
+{
+	if (form && form->lease)
+		end_watch(form->lease);
+	free(form);
 }
 
 EXPORT struct call *HOOK(http_filter_new)(const struct form *form, struct envoy_stream *envoy)
@@ -170,12 +188,15 @@ EXPORT void HOOK(http_filter_destroy)(struct call *c)
 {
 	return_ticket(c->ticket);
 	free_messages(&c->messages);
+	release_service(c->fallback.service);
 	free(c);
 }
 
 EXPORT enum filter_status HOOK(http_filter_request_headers)(void *, struct call *c, bool end_stream)
 {
 	c->request_ended = end_stream;
+	if (c->form->is_outbound && !choose_endpoint(&c->fallback, c->envoy))
+		return STOP_ALL;
 	return CONTINUE;
 }
 
@@ -198,6 +219,8 @@ EXPORT enum filter_status HOOK(http_filter_local_reply)(void *, struct call *c, 
 		c->failure = recorded_reset(stream_upstream_id(c->envoy));
 		return CONTINUE;
 	}
+	if (starts_with(details, text("upstream_reset_before_response_started{remote_connection_failure")))
+		c->fallback.has_failed_to_connect = true;
 	if (!c->is_grpc || !starts_with(details, text("upstream_reset_after_response_started")))
 		return CONTINUE;
 	// This connection to the server does not have the module's socket, or Envoy itself has closed it.
@@ -270,15 +293,22 @@ EXPORT void HOOK(http_filter_downstream_below_write_buffer_low_watermark)(void *
 
 EXPORT void HOOK(http_filter_scheduled)(void *, struct call *c, uint64_t)
 {
+	if (c->fallback.is_waiting) {
+		resume_call(&c->fallback, c->envoy);
+		return;
+	}
 	if (!c->holds_trailers || must_hold_trailers(c))
 		return;
 	c->holds_trailers = false;
 	stream_continue_response(c->envoy);
 }
 
+EXPORT void HOOK(http_filter_stream_complete)(void *, struct call *c)
+{
+	call_ended(&c->fallback, c->envoy);
+}
+
 // Envoy requires these hooks.
-EXPORT void HOOK(http_filter_config_destroy)() {}
-EXPORT void HOOK(http_filter_stream_complete)() {}
 EXPORT void HOOK(http_filter_http_callout_done)() {}
 EXPORT void HOOK(http_filter_http_stream_headers)() {}
 EXPORT void HOOK(http_filter_http_stream_data)() {}

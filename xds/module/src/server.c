@@ -189,6 +189,7 @@ static struct io_result server_write(struct socket *socket, bool end_stream)
 	if (!s->is_other_protocol)
 		return write_http2(s);
 
+	link_has_no_goaway(&socket->link);
 	struct io_result result = write_plain(socket);
 	if (end_stream && !s->has_shut_down && socket_unsent_length(socket->envoy) == 0) {
 		s->has_shut_down = true;
@@ -232,6 +233,7 @@ static void on_goaway(struct server *s, uint32_t last)
 	if (!s->has_gone_away || last < s->last_taken)
 		s->last_taken = last;
 	s->has_gone_away = true;
+	link_ended(&s->socket.link);
 }
 
 // on_response_frame returns the same as on_reset.

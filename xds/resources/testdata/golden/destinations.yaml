@@ -2,19 +2,19 @@
 ---
 cds: "backend/shop/loaded/80"
 clients: [redirect]
-digest: "yxOcNh91MzY"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "BUhA0GBftjk"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/loaded/80
   alt_stat_name: backend/shop/loaded/80
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/loaded/80}}
-  transport_socket_matches: (removed)
+  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 300s}}}
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "fingerpost-tracing"
 clients: [redirect]
 digest: "4CDFLRtp7yg"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: fingerpost-tracing
   alt_stat_name: (removed)
@@ -37,7 +37,7 @@ except:
 cds: "member/127.1.0.4/grpc.health.any"
 clients: [redirect]
 digest: "1eIgwHL8gJY"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+like: "shop/shop.Cart for on-demand in defaults"
 except:
   name: member/127.1.0.4/grpc.health.any
   alt_stat_name: member/127_1_0_4/grpc_health_any
@@ -73,7 +73,7 @@ like: "original-grpc for redirect in defaults"
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
 digest: "662zsK-Ns9c"
-like: "at/cart.shop:80/ for all in defaults"
+like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
   alt_stat_name: to/127_1_0_1/grpc_health_any
@@ -89,6 +89,7 @@ except:
             metadata: {filter_metadata: {fingerpost: {owner: +reentry}}}
   maglev_lb_config: {table_size: "7"}
   outlier_detection: (removed)
+  transport_socket_matches: (removed)
   type: STATIC
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -206,7 +207,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "LE0n80ePdVA"
+digest: "Zv191qgKmdw"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -1414,7 +1415,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "NoFcj4ixGsU"
+digest: "Xj1B3CZSBS0"
 like: "capture/000005d9/4 for redirect in destinations"
 except:
   name: egress
@@ -1502,7 +1503,13 @@ except:
               - (2 unchanged)
     - (5 fewer)
   request_headers_to_remove: [(2 unchanged), (1 fewer)]
-  typed_per_filter_config: (removed)
+  typed_per_filter_config:
+    fingerpost.close:
+      source_code:
+        inline_string:
+          - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+          - (30 unchanged)
+          - (79 fewer)
   vhost_header: (removed)
   virtual_hosts:
     - name: shop/loaded/80
@@ -1911,11 +1918,10 @@ except:
 ---
 rds: "egress-recent"
 clients: [redirect]
-digest: "bV4cPaaUuWM"
+digest: "5198G-7wSAc"
 resource:
   name: egress-recent
   request_headers_to_remove: [fingerpost-reentry]
-  typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
   vhost_header: fingerpost-reentry
   virtual_hosts:
     - name: egress-recent

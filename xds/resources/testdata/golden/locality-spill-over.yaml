@@ -33,5 +33,5 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "HR-3_wS69Es"
+digest: "a2cuyTbxJc0"
 like: "egress for on-demand in defaults"

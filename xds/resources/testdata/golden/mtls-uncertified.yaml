@@ -126,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "LE2-Q44hzVY"
+digest: "D2aXi2_ZzqE"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -184,7 +184,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "SfiganVi87M"
+digest: "vuHE_YSwjYo"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -1172,10 +1172,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "aFws5gVJtA4"
+digest: "n8OY-sUz0nY"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "HR-3_wS69Es"
+digest: "a2cuyTbxJc0"
 like: "egress for on-demand in defaults"

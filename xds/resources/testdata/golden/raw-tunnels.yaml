@@ -59,10 +59,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "cEUZEJsfP-g"
+digest: "PpRX-rHUDxg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect+strict]
-digest: "SgqGkZj6s6E"
+digest: "q1jFjjV06M4"
 like: "egress for redirect+permissive in defaults"

@@ -2,16 +2,16 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "bmdTrYYgw6g"
-like: "at/cart:80/ for redirect+permissive in defaults"
+digest: "xtC_QJenrCQ"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
   alt_stat_name: backend/shop/cart/80
   circuit_breakers: {thresholds: [{retry_budget: {min_retry_concurrency: 10}}]}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.backend/shop/cart/80}}
-  transport_socket_matches: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      common_http_protocol_options: {idle_timeout: 300s}
       http_filters:
         - name: envoy.filters.http.header_mutation
           typed_config:
@@ -20,20 +20,12 @@ except:
               request_mutations:
                 - append:
                     append_action: OVERWRITE_IF_EXISTS_OR_ADD
-                    header: {key: fingerpost-attempt, value: '%UPSTREAM_HOST%'}
-        - name: envoy.filters.http.lua
+                    header: {key: fingerpost-close, value: attempt %UPSTREAM_HOST%}
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            clear_route_cache: false
-            default_source_code:
-              inline_string: |-
-                local header, namespace, key = "fingerpost-attempt", "fingerpost.attempts", "endpoints"
-                function envoy_on_request(call)
-                  local headers, metadata = call:headers(), call:streamInfo():dynamicMetadata()
-                  local earlier, endpoint = metadata:get(namespace), headers:get(header) or ""
-                  headers:remove(header)
-                  metadata:set(namespace, key, earlier and earlier[key] .. "," .. endpoint or endpoint)
-                end
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
         - name: envoy.filters.http.header_mutation
           typed_config:
             '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
@@ -48,11 +40,14 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [permissive]
-digest: "peI-0YgN_qo"
+digest: "92bE16-wyG4"
 like: "backend/shop/cart/80 for on-demand in route-retries"
 except:
+  common_lb_config: {override_host_status: (removed)}
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.tls_bias.backend/shop/cart/80}}
+  metadata: (removed)
   outlier_detection: {consecutive_gateway_failure: 5, enforcing_consecutive_gateway_failure: 100}
+  transport_socket: {typed_config: {transport_socket_config: (removed)}}
   transport_socket_matches:
     - name: tls
       match: {tls: true}
@@ -69,19 +64,7 @@ except:
           max_session_keys: 0
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - name: envoy.filters.http.lua
-          typed_config:
-            clear_route_cache: (removed)
-            default_source_code:
-              inline_string:
-                - function envoy_on_response(call)
-                - '  if call:headers():get("fingerpost-retry") then'
-                - '    call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)'
-                - '  end'
-                - (1 unchanged)
-                - (2 fewer)
-        - (4 unchanged)
+      http_filters: [{name: fingerpost.refused, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}, (5 unchanged)]
       outlier_detection: {error_matcher: {http_response_headers_match: {headers: [{name: fingerpost-retry, present_match: true}]}}}
 ---
 cds: "backend/shop/cart/80"
@@ -125,7 +108,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "ty0Y5reldKU"
+digest: "jSqDaDe4BHY"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -172,29 +155,48 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "CaI6BMLJz94"
-like: "egress for on-demand in route-retries"
+digest: "JbCh6-VmoTc"
+like: "egress for redirect+permissive in defaults"
 except:
-  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
-  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
+      domains:
+        - cart.shop
+        - cart.shop:80
+        - cart.shop.svc
+        - cart.shop.svc:80
+        - cart.shop.svc.cluster.local
+        - cart.shop.svc.cluster.local:80
+        - cart
+        - cart:80
+        - cart.shop.
+        - cart.shop.:80
+        - cart.shop.svc.
+        - cart.shop.svc.:80
+        - cart.shop.svc.cluster.local.
+        - cart.shop.svc.cluster.local.:80
+        - cart.
+        - cart.:80
+        - 10.96.0.1
+        - 10.96.0.1:80
+      request_body_buffer_limit: "1048576"
       routes:
         - name: HTTPRoute/shop/cart/0/0
+          match: {prefix: /}
           route:
+            cluster: backend/shop/cart/80
+            idle_timeout: 0s
             retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              per_try_timeout: 2s
               retriable_headers: [{name: fingerpost-retry, present_match: true}]
+              retriable_status_codes: [503]
+              retry_back_off: {base_interval: 0.050s, max_interval: 0.500s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
               retry_on: connect-failure,refused-stream,reset-before-request,reset,retriable-status-codes,unavailable,retriable-headers
-    - name: egress
-      routes:
-        - (1 unchanged)
-        - name: by-name
-          route:
-            retry_policy:
-              retriable_headers: [{name: fingerpost-retry, present_match: true}]
-              retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
-        - name: by-name
-          route:
-            retry_policy:
-              retriable_headers: [{name: fingerpost-retry, present_match: true}]
-              retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+            timeout: 10s
+      typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
+    - (1 unchanged)

@@ -157,5 +157,5 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "HR-3_wS69Es"
+digest: "a2cuyTbxJc0"
 like: "egress for on-demand in defaults"
