@@ -62,7 +62,7 @@ type faultyPod struct {
 func (p *faultyPod) option() grpc.ServerOption {
 	return grpc.UnaryInterceptor(func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		p.calls.Add(1)
-		p.sawInternalHeader.CompareAndSwap(false, metadata.ValueFromIncomingContext(ctx, "fingerpost-attempt") != nil)
+		p.sawInternalHeader.CompareAndSwap(false, metadata.ValueFromIncomingContext(ctx, "fingerpost-close") != nil)
 		if f := p.fault.Load(); f != nil {
 			if err := (*f)(ctx); err != nil {
 				return nil, err
