@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // loadHeadless publishes the members that the previous agent knew. It must precede the listeners, so that no sidecar gets a
@@ -25,6 +26,7 @@ func (l *redirectionLoop) updateHeadless() {
 	} else {
 		r.headless.Update(l.known.Headless(), true)
 	}
+	r.headless.ForgetDeleted(r.needsDialedPods)
 	for _, m := range r.headless.Departed() {
 		_, isAssigned := r.redirector.Destination(m.Number)
 		pod, isTaken := r.o.Directory.PodViewAt(m.Addr.Addr())
@@ -36,6 +38,15 @@ func (l *redirectionLoop) updateHeadless() {
 		}
 		l.known.Repeat(m.Addr)
 	}
+}
+
+// needsDialedPods reports whether the open connections of a deleted headless Service cannot keep its last pods. That is so
+// if the name now has a ClusterIP, or if the calls went to the backends of a route.
+func (r *Redirection) needsDialedPods(name nodecache.Name) bool {
+	if service := r.o.Directory.Service(name); service != nil {
+		return !service.Headless
+	}
+	return len(r.o.Directory.RoutesOf(name)) > 0
 }
 
 // publishHeadless must follow a write of the destinations.

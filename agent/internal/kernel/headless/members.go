@@ -1,7 +1,8 @@
 // Package headless remembers which redirect addresses belong to the headless Services that are load-balanced.
 //
 // A gRPC client resolves a name again only after it has lost a connection, and at most every 30 seconds. Its connections
-// end at the sidecar, so they outlive the pods that it dialed, and must keep leading to the Service:
+// end at the sidecar, so they outlive the pods that it dialed, and must keep leading to the Service. They also
+// outlive the Service, as a direct connection would, so that it can be recreated:
 //
 //	current ──pod terminates or leaves the Service──▶ departed ──no connection uses its number──▶ forgotten
 package headless
@@ -38,6 +39,7 @@ type Members struct {
 
 type service struct {
 	isBalanced bool
+	isDeleted  bool // its members have all departed
 	current    []redirection.Member
 	departed   []departed
 	// lacksNumbers is set if a current member has no number, as when the kernel's table is full.
@@ -70,14 +72,20 @@ func (ms *Members) SetSeries(series uint32) {
 	ms.series, ms.services = series, nil
 }
 
-// Update replaces the current members of some Services. A nil value stands for a deleted Service. With isComplete, so
-// does a missing one.
+// Update replaces the current members of some Services. A nil value stands for a deleted Service, whose members depart.
+// With isComplete, the Services that are not listed are forgotten.
 func (ms *Members) Update(services map[nodecache.Name]*redirection.Headless, isComplete bool) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	for name := range ms.services {
+	for name, s := range ms.services {
 		h, isListed := services[name]
-		if h == nil && (isListed || isComplete) {
+		switch {
+		case h != nil:
+		case isListed:
+			s.update(&redirection.Headless{IsBalanced: s.isBalanced})
+			s.isDeleted = true
+			ms.markChanged(name)
+		case isComplete:
 			delete(ms.services, name)
 			ms.markChanged(name)
 		}
@@ -87,6 +95,25 @@ func (ms *Members) Update(services map[nodecache.Name]*redirection.Headless, isC
 			ms.ensure(name).update(h)
 			ms.markChanged(name)
 		}
+	}
+}
+
+// ForgetDeleted forgets the deleted Services for which a function returns true.
+func (ms *Members) ForgetDeleted(mustForget func(nodecache.Name) bool) {
+	ms.mu.Lock()
+	var deleted []nodecache.Name
+	for name, s := range ms.services {
+		if s.isDeleted {
+			deleted = append(deleted, name)
+		}
+	}
+	ms.mu.Unlock()
+	deleted = slices.DeleteFunc(deleted, func(name nodecache.Name) bool { return !mustForget(name) })
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	for _, name := range deleted {
+		delete(ms.services, name)
+		ms.markChanged(name)
 	}
 }
 
@@ -113,6 +140,7 @@ func (s *service) update(h *redirection.Headless) {
 		}
 	}
 	s.isBalanced, s.current, s.lacksNumbers = h.IsBalanced, slices.Clone(h.Members), true
+	s.isDeleted = false
 	isCurrent := map[podPort]bool{}
 	for _, m := range s.current {
 		isCurrent[podPort{m.Addr, m.Pod}] = true
@@ -192,7 +220,7 @@ func (ms *Members) Expire(used map[netip.Addr]bool) {
 		if len(s.departed) < before {
 			ms.markChanged(name)
 		}
-		if !s.isBalanced && len(s.departed) == 0 {
+		if (!s.isBalanced || s.isDeleted) && len(s.departed) == 0 {
 			delete(ms.services, name)
 		}
 	}

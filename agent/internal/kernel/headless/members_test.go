@@ -73,6 +73,23 @@ func TestDepartedMembersLastWhileTheyAreUsed(t *testing.T) {
 	})
 }
 
+func TestMembersOutliveTheirService(t *testing.T) {
+	var ms headless.Members
+	deleted := map[nodecache.Name]*redirection.Headless{cart: nil}
+	always := func(nodecache.Name) bool { return true }
+	update(&ms, true, 1)
+	ms.Update(deleted, false)
+	checkChange(t, &ms, "1")
+
+	update(&ms, true, 2)
+	ms.ForgetDeleted(always)
+	checkChange(t, &ms, "1", "2")
+
+	ms.Update(deleted, false)
+	ms.ForgetDeleted(always)
+	checkChange(t, &ms)
+}
+
 func TestDepartedMembersAreLimited(t *testing.T) {
 	var ms headless.Members
 	for first := 0; first < 10_000; first += 1000 {
