@@ -46,6 +46,7 @@ type proxylessName struct {
 	dependent
 	proxylessID
 	clients int
+	kept    *endpoints.LastReady // of a backend's cluster
 
 	// The remaining fields are for listeners only.
 	backend    clustername.Backend // the Service that the name resolves to, or zero
@@ -145,6 +146,9 @@ func (c *Compiler) compileProxylessListener(r *endpoints.Resolver, p *proxylessN
 	}
 	attached := c.attachedRoutes(r, p.namespace, &t)
 	c.dependents.set(&p.dependent, t.Subjects)
+	if attached == nil && t.Reason != "" && c.outlivesService(r, p) {
+		return
+	}
 	if attached == nil && (t.Reason != "" || t.OnePod) {
 		p.backend, p.routed = clustername.Backend{}, nil
 		p.routes.current, p.routes.next = nil, nil
@@ -187,6 +191,9 @@ func (c *Compiler) proxylessPolicy(r *endpoints.Resolver, namespace string, ref 
 		return nil
 	}
 	current := c.policyOf(ref.Name, xds.ProxylessScope(namespace))
+	if r.Service(ref.Service) == nil {
+		return current // open channels keep their affinity
+	}
 	return r.ServicePolicy(ref.Service, current).WithWaitForReady(0)
 }
 
@@ -247,6 +254,7 @@ func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessNa
 	var t endpoints.Target
 	if ref.Kind == clustername.RouteBackend {
 		t = r.ResolvePort(ref.Service, ref.Port)
+		c.keepOpenChannels(r, p, &t)
 	}
 	c.dependents.set(&p.dependent, t.Subjects)
 	cluster := endpoints.Cluster{
