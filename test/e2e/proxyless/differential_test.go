@@ -55,21 +55,29 @@ type round struct {
 	manifest *testbed.Manifest
 	agent    *testbed.Agent
 
-	workers    map[*library]pair[*grpcworker.Worker]
+	workers    map[workerKind]pair[*grpcworker.Worker]
 	workerPods []*corev1.Pod
 	services   []*service
 	callers    []pair[*caller] // by service
 }
+
+// workerKind selects the workers of a history. A client that may linger must not hide that another one does.
+type workerKind struct {
+	*library
+	mayLinger bool
+}
+
+func kindOf(h *history) workerKind { return workerKind{h.library, h.mayLinger()} }
 
 type pair[T any] struct{ proxyless, control T }
 
 func (p pair[T]) both() []T { return []T{p.proxyless, p.control} }
 
 func newRound(t *testing.T, first, end uint64) *round {
-	r := &round{t: t, node: testbed.NewNode(t), manifest: testbed.NewManifest(t), workers: map[*library]pair[*grpcworker.Worker]{}}
+	r := &round{t: t, node: testbed.NewNode(t), manifest: testbed.NewManifest(t), workers: map[workerKind]pair[*grpcworker.Worker]{}}
 	for seed := first; seed < end; seed++ {
 		s := newService(t, generate(seed), len(r.services))
-		workers := r.workersOf(s.library)
+		workers := r.workersOf(kindOf(s.history))
 		r.services = append(r.services, s)
 		r.callers = append(r.callers, pair[*caller]{
 			proxyless: &caller{service: s, worker: workers.proxyless, target: s.xdsTarget()},
@@ -99,9 +107,9 @@ func (r *round) loadJavaClasses() {
 	}
 }
 
-func (r *round) workersOf(l *library) pair[*grpcworker.Worker] {
+func (r *round) workersOf(l workerKind) pair[*grpcworker.Worker] {
 	if _, ok := r.workers[l]; !ok {
-		pod, _ := r.manifest.Serve(l.name+"-1-a", nil) // the agent uses only the reports of its node's pods
+		pod, _ := r.manifest.Serve(fmt.Sprint(l.name, "-1-", len(r.workers)), nil) // the agent uses only the reports of its node's pods
 		bootstrap, errs, exit := testbed.RunCommand(r.t, "bootstrap", "--format", "grpc",
 			"--ads-socket", r.node.ADSSocket, "--node-id", "prod/"+pod.Name)
 		if exit != 0 {
@@ -163,7 +171,7 @@ func (r *round) playStep(step int) {
 	}
 	r.writeManifest()
 	if endOutage != nil {
-		r.waitCalls(2 * stepCalls)
+		r.waitCallsOf(2*stepCalls, func(p pair[*caller]) []*caller { return []*caller{p.control} }) // the others may need the agent
 		endOutage()
 	}
 	// Terminating pods keep serving until the clients know, as with a preStop hook.
@@ -176,7 +184,7 @@ func (r *round) playStep(step int) {
 	})
 	r.settle()
 	for _, s := range r.services {
-		s.terminateOutgoing()
+		s.finishChange()
 	}
 	r.writeManifest()
 	r.settle()
@@ -208,10 +216,12 @@ func (r *round) beginOutage(o outage) (end func()) {
 }
 
 // waitCalls waits until each caller has made n more calls.
-func (r *round) waitCalls(n int) {
+func (r *round) waitCalls(n int) { r.waitCallsOf(n, pair[*caller].both) }
+
+func (r *round) waitCallsOf(n int, choose func(pair[*caller]) []*caller) {
 	wanted := map[*caller]int{}
 	for _, callers := range r.callers {
-		for _, c := range callers.both() {
+		for _, c := range choose(callers) {
 			wanted[c] = c.callCount() + n
 		}
 	}
@@ -235,7 +245,7 @@ func (r *round) failOnExit() {
 			}
 			var histories []string
 			for i, s := range r.services {
-				if c := r.callers[i].proxyless; s.library == l {
+				if c := r.callers[i].proxyless; kindOf(s.history) == l {
 					c.locked(func() { histories = append(histories, fmt.Sprintf("seed %d, step %d: %s", s.seed, c.step, s.history)) })
 				}
 			}
@@ -247,7 +257,10 @@ func (r *round) failOnExit() {
 func (r *round) check() {
 	r.checkClientsAsTheAgentSeesThem()
 	var finishing sync.WaitGroup
-	for _, workers := range r.workers {
+	for kind, workers := range r.workers {
+		if kind.mayLinger {
+			continue
+		}
 		finishing.Go(func() {
 			if err, control := workers.proxyless.Finish(), workers.control.Finish(); err != nil && control == nil {
 				r.t.Errorf("%s did not exit normally: %v", workers.proxyless.Name, err)

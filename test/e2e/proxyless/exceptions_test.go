@@ -29,7 +29,33 @@ func exceptionFor(h *history, f result) string {
 	if wasRefused && h.library.name == "grpc-js-oldest" && h.mayMeetGoAway(f.step) {
 		return "grpc-js before 1.14.7 does not repeat a call that a GOAWAY refused"
 	}
+	if f.Code == codes.Unavailable && f.kind != "" && (h.losesEndpoints(f.step) || h.losesEndpoints(f.step-1)) {
+		return "the agent does not know the pods that were ready last"
+	}
 	return ""
+}
+
+// losesEndpoints reports whether a client gets an empty assignment in a step. It lasts until the next step's update.
+func (h *history) losesEndpoints(step int) bool {
+	if step <= 0 {
+		return false
+	}
+	if h.dialsGRPCName {
+		return h.settings[step].fault == failingProbes
+	}
+	hasNewAgent := steps[step-1] == agentKilled || steps[step-1] == agentStopped
+	return hasNewAgent && h.settings[step].fault != noFault
+}
+
+// mayLinger reports whether a client may keep its process running. After an empty assignment, grpc-js starts a timer of 15
+// minutes.
+func (h *history) mayLinger() bool {
+	for step := range h.settings {
+		if h.losesEndpoints(step) {
+			return strings.HasPrefix(h.library.name, "grpc-js")
+		}
+	}
+	return false
 }
 
 // mayMeetGoAway reports whether a pod can stop without a delay while a call of a step begins. A step stops its pods just
@@ -64,10 +90,12 @@ func (h *history) needsOverlappingRevisions(o outage) bool {
 	return strings.HasPrefix(h.library.name, "grpc-js") && (o == agentKilled || o == agentStopped)
 }
 
-// waitsForSilentPods reports whether a pod must keep serving until the clients know that it terminates. A ring waits for
-// the connection to the pod that it has picked.
-func (h *history) waitsForSilentPods(before, after settings) bool {
-	return before.balancer.usesRing() || after.balancer.usesRing()
+// ringHasDeadPod reports whether a pod of a ring stops in a step without an agent. A ring waits for the connection to the
+// pod that it has picked (gRFC A42), so its calls succeed only when the agent is back.
+func (h *history) ringHasDeadPod(step int) bool {
+	before, after := h.settings[step-1], h.settings[step]
+	stopsAtOnce := h.stopsAtOnce && !h.hasLeader && after.pods < before.pods && after.revision == before.revision
+	return stopsAtOnce && before.balancer.usesRing() && steps[step-1] != noOutage
 }
 
 // mustKeepRing reports whether a step must not remove a ring. grpc-js builds a ring asynchronously, and crashes if it is

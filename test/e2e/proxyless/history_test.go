@@ -49,12 +49,25 @@ const (
 	extraCall   callKind = "extra" // to a second gRPC service
 )
 
+// fault leaves a Service without endpoints, although its pods keep serving.
+type fault string
+
+const (
+	noFault       fault = "no fault"
+	recreated     fault = "recreated" // within its step, with another ClusterIP
+	deleted       fault = "deleted"
+	wrongSelector fault = "wrong selector"
+	failingProbes fault = "failing probes"
+)
+
 // settings describe a Service between two steps.
 type settings struct {
 	pods     int
 	revision int // a new one replaces all pods
 	balancer balancer
 	route    route
+	term     int // of the leader, if there is one
+	fault    fault
 }
 
 // history is a client, and the changes of the Service that it calls.
@@ -67,6 +80,7 @@ type history struct {
 	isBatch       bool       // the calls of the sequence are concurrent
 	streams       int
 	stopsAtOnce   bool // a pod that is scaled away has no preStop delay
+	hasLeader     bool // the other pods are not ready, and reject calls
 	settings      [1 + len(steps)]settings
 }
 
@@ -81,6 +95,7 @@ func generate(seed uint64) *history {
 		hasReflection: random.IntN(5) > 0,
 		isBatch:       random.IntN(4) == 0,
 		streams:       pick(random, 0, 0, 1, 3),
+		hasLeader:     random.IntN(4) == 0,
 	}
 	h.dialsGRPCName = h.hasReflection && random.IntN(6) == 0
 	kinds, routes := []callKind{plainCall, missingCall, costlyCall, extraCall}, []route{noRoute, splitRoute, headerRoute}
@@ -92,7 +107,7 @@ func generate(seed uint64) *history {
 		h.sequence = append(h.sequence, pick(random, kinds...))
 	}
 	pickBalancer := func() balancer { return pick(random, adaptive, adaptive, adaptive, roundRobin, hashed, affinity) }
-	s := settings{pods: pick(random, 2, 3, 4, 4, 6), revision: 1, balancer: pickBalancer(), route: noRoute}
+	s := settings{pods: pick(random, 2, 3, 4, 4, 6), revision: 1, balancer: pickBalancer(), route: noRoute, fault: noFault}
 	if random.IntN(3) == 0 {
 		s.route = pick(random, routes...)
 	}
@@ -112,6 +127,13 @@ func generate(seed uint64) *history {
 				s.route = pick(random, routes...)
 			}
 		}
+		if h.hasLeader && random.IntN(2) == 0 {
+			s.term++
+		}
+		s.fault = noFault
+		if step < len(steps)-1 && random.IntN(3) == 0 { // the final calls must follow the last settings
+			s = h.withFault(s, h.settings[step], pick(random, recreated, deleted, wrongSelector, failingProbes))
+		}
 		if h.mustKeepRing(step) {
 			s.balancer = h.settings[step].balancer
 		}
@@ -121,7 +143,19 @@ func generate(seed uint64) *history {
 	return h
 }
 
+// withFault adds a fault to the settings of a step. It undoes the changes that no client could learn of.
+func (h *history) withFault(s, before settings, f fault) settings {
+	s.fault = f
+	s.revision = before.revision
+	s.term = before.term
+	if h.hasLeader || s.pods > before.pods {
+		s.pods = before.pods
+	}
+	return s
+}
+
 func (h *history) String() string {
-	return fmt.Sprintf("%s repeats %v (batch: %t) beside %d streams; reflection: %t, gRPC name: %t, stops at once: %t; settings: %v",
-		h.library.name, h.sequence, h.isBatch, h.streams, h.hasReflection, h.dialsGRPCName, h.stopsAtOnce, h.settings)
+	return fmt.Sprintf("%s repeats %v (batch: %t) beside %d streams; reflection: %t, gRPC name: %t, stops at once: %t, leader: %t; "+
+		"settings: %v",
+		h.library.name, h.sequence, h.isBatch, h.streams, h.hasReflection, h.dialsGRPCName, h.stopsAtOnce, h.hasLeader, h.settings)
 }

@@ -50,7 +50,7 @@ func checkCalls(t *testing.T, callers pair[*caller]) {
 // stalled describes the calls that would have missed a short deadline, after the client's start, and adds up their time.
 func (c *caller) stalled() (total time.Duration, calls []string) {
 	for _, r := range c.calls {
-		if r.step > 0 && r.took > shortDeadline && !c.service.mayWaitForRing(r.step) {
+		if r.step > 0 && r.took > shortDeadline && !c.service.mayWaitForRing(r.step) && !c.service.ringHasDeadPod(r.step) {
 			total += r.took
 			calls = append(calls, fmt.Sprintf("%v in step %d", r.took.Round(time.Millisecond), r.step))
 		}
@@ -135,11 +135,11 @@ func (s *service) checkShares(calls []result) (err error) {
 	for _, r := range calls {
 		counts[r.Text]++
 	}
-	for _, p := range s.ready {
+	for _, p := range s.serving() {
 		total += counts[p.Name]
 	}
-	for _, p := range s.ready {
-		if mean, margin := expect(total, 1/float64(len(s.ready))); math.Abs(float64(counts[p.Name])-mean) > margin {
+	for _, p := range s.serving() {
+		if mean, margin := expect(total, 1/float64(len(s.serving()))); math.Abs(float64(counts[p.Name])-mean) > margin {
 			err = errors.Join(err, fmt.Errorf("%s has no even share of %v", p.Name, counts))
 		}
 	}

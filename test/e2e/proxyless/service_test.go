@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
@@ -38,23 +40,25 @@ var routeRules = map[route]string{
 // service is the Kubernetes Service of a history, with its servers.
 type service struct {
 	*history
-	t       *testing.T
-	name    string
-	index   int // in its round
-	current settings
-	created int // pods
+	t           *testing.T
+	name        string
+	index       int // in its round
+	current     settings
+	created     int // pods
+	recreations int // of the Service
 	// stoppedIn has the step in which each former pod was stopped.
 	stoppedIn map[string]int
 
-	ready, terminating []*server
-	outgoing           []*server // of the previous revision, but still ready
-	canary             *server   // nil if the client ignores routes
+	running, terminating []*server
+	outgoing             []*server // of the previous revision, but not yet terminating
+	canary               *server   // nil if the client ignores routes
 }
 
 type server struct {
 	*demo.Sample
-	pod      *corev1.Pod
-	isSilent bool
+	pod          *corev1.Pod
+	isSilent     bool
+	rejectsCalls atomic.Bool
 }
 
 func newService(t *testing.T, h *history, index int) *service {
@@ -71,8 +75,12 @@ func (s *service) grpcServices() []string { return []string{s.name + ".v1.Cart",
 func (s *service) startServer(replicaSet string) *server {
 	s.created++
 	name := fmt.Sprint(replicaSet, "-", s.created)
+	started := &server{}
 	options := []grpc.ServerOption{grpc.UnaryInterceptor(
 		func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+			if started.rejectsCalls.Load() {
+				return nil, status.Error(codes.FailedPrecondition, name+" is not the leader")
+			}
 			switch callKind(strings.Join(metadata.ValueFromIncomingContext(ctx, "x-kind"), "")) {
 			case missingCall:
 				return nil, status.Error(codes.NotFound, name)
@@ -84,18 +92,19 @@ func (s *service) startServer(replicaSet string) *server {
 	if !s.hasReflection {
 		options = append(options, testbed.RefuseReflection(codes.Unimplemented))
 	}
-	sample := testbed.StartServer(s.t, name, podPort, s.grpcServices(), options...)
-	return &server{Sample: sample, pod: testbed.NewPod(name, sample.IP(), podPort)}
+	started.Sample = testbed.StartServer(s.t, name, podPort, s.grpcServices(), options...)
+	started.pod = testbed.NewPod(name, started.IP(), podPort)
+	return started
 }
 
 // change starts the new pods, and lets the others terminate. Those keep serving until stopTerminating.
 func (s *service) change(to settings, during outage) {
-	kept := min(to.pods, len(s.ready))
+	kept := min(to.pods, len(s.running))
 	if to.revision != s.current.revision {
 		kept = 0
 	}
-	s.outgoing = slices.Clone(s.ready[kept:])
-	if s.stopsAtOnce && kept > 0 && !s.waitsForSilentPods(s.current, to) {
+	s.outgoing = slices.Clone(s.running[kept:])
+	if s.stopsAtOnce && kept > 0 && !s.hasLeader {
 		for _, old := range s.outgoing {
 			go old.GracefulStop() // until stopTerminating
 			s.silence(old)
@@ -104,11 +113,46 @@ func (s *service) change(to settings, during outage) {
 	if kept > 0 || !s.needsOverlappingRevisions(during) {
 		s.terminateOutgoing()
 	}
-	s.ready = s.ready[:kept]
-	for len(s.ready) < to.pods {
-		s.ready = append(s.ready, s.startServer(fmt.Sprint(s.name, "-", to.revision)))
+	s.running = s.running[:kept]
+	for len(s.running) < to.pods {
+		s.running = append(s.running, s.startServer(fmt.Sprint(s.name, "-", to.revision)))
 	}
 	s.current = to
+	for _, server := range s.running {
+		isServing := slices.Contains(s.serving(), server)
+		server.setReady(isServing && to.fault != failingProbes)
+		if isServing {
+			server.rejectsCalls.Store(false)
+		}
+	}
+}
+
+// serving returns the pods that should get calls.
+func (s *service) serving() []*server {
+	if s.hasLeader {
+		return []*server{s.running[s.current.term%len(s.running)]}
+	}
+	return s.running
+}
+
+func (s *server) setReady(isReady bool) {
+	condition := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse}
+	if isReady {
+		condition.Status = corev1.ConditionTrue
+	}
+	s.pod.Status.Conditions = []corev1.PodCondition{condition}
+}
+
+// finishChange must follow the clients' update. A former leader keeps serving until then.
+func (s *service) finishChange() {
+	s.terminateOutgoing()
+	for _, server := range s.running {
+		server.rejectsCalls.Store(!slices.Contains(s.serving(), server))
+	}
+	if s.current.fault == recreated {
+		s.current.fault = noFault
+		s.recreations++
+	}
 }
 
 func (s *service) terminateOutgoing() {
@@ -138,30 +182,36 @@ func (s *service) silence(old *server) {
 
 // addTo adds the objects of the Service to a manifest.
 func (s *service) addTo(m *testbed.Manifest) {
-	add := func(name string, network int, servers ...*server) *corev1.Service {
-		var pods []*corev1.Pod
-		for _, server := range servers {
-			pods = append(pods, m.Add(server.pod))
+	var pods []*corev1.Pod
+	for _, server := range slices.Concat(s.running, s.outgoing, s.terminating) {
+		server.pod.Annotations = nil
+		if b := s.current.balancer; b == roundRobin || b == hashed {
+			server.pod.Annotations = map[string]string{"fingerpost.dev/load-balancer": string(b)}
 		}
-		objects := testbed.NewService(name, 1, "grpc", pods...)
+		pods = append(pods, m.Add(server.pod))
+	}
+	add := func(name string, network int, selected ...*corev1.Pod) *corev1.Service {
+		objects := testbed.NewService(name, 1, "grpc", selected...)
 		m.Objects = append(m.Objects, objects...)
 		added := objects[0].(*corev1.Service)
 		added.Spec.ClusterIP = fmt.Sprintf("10.96.%d.%d", network, 1+s.index)
 		return added
 	}
-	servers := slices.Concat(s.ready, s.outgoing, s.terminating)
-	for _, server := range servers {
-		server.pod.Annotations = nil
-		if b := s.current.balancer; b == roundRobin || b == hashed {
-			server.pod.Annotations = map[string]string{"fingerpost.dev/load-balancer": string(b)}
+	if s.current.fault == wrongSelector {
+		pods = nil
+	}
+	if s.current.fault != deleted && s.current.fault != recreated {
+		main := add(s.name, 2+s.recreations, pods...)
+		main.UID += types.UID(fmt.Sprint("-", s.recreations))
+		if s.current.fault == wrongSelector {
+			main.Spec.Selector = map[string]string{"app": "typo"}
+		}
+		if s.current.balancer == affinity {
+			main.Spec.SessionAffinity = corev1.ServiceAffinityClientIP
 		}
 	}
-	main := add(s.name, 1, servers...)
-	if s.current.balancer == affinity {
-		main.Spec.SessionAffinity = corev1.ServiceAffinityClientIP
-	}
 	if s.canary != nil {
-		add(s.name+"-canary", 2, s.canary)
+		add(s.name+"-canary", 1, m.Add(s.canary.pod))
 	}
 	if rules := routeRules[s.current.route]; rules != "" {
 		rules = strings.ReplaceAll(rules, "NAME", s.name)
@@ -176,10 +226,10 @@ func (s *service) xdsTarget() string {
 	return "xds:///" + s.name + ".prod:80"
 }
 
-// plainTarget lists the ready pods, as the DNS name of a headless Service would.
+// plainTarget lists the pods that were ready last, as a client of a headless Service would know them.
 func (s *service) plainTarget() string {
 	var addresses []string
-	for _, server := range s.ready {
+	for _, server := range s.serving() {
 		addresses = append(addresses, server.Addr())
 	}
 	return "ipv4:///" + strings.Join(addresses, ",")
