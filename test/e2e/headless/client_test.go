@@ -3,6 +3,7 @@
 package headless_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,8 +25,11 @@ type client struct {
 	worker *grpcworker.Worker
 	target string
 
-	mu    sync.Mutex // guards calls
-	calls []*call
+	// mu guards the fields below.
+	mu       sync.Mutex
+	calls    []*call
+	alias    string // replaces target, so that the worker opens another channel
+	isPaused bool
 }
 
 type call struct {
@@ -36,6 +40,13 @@ type call struct {
 
 // startClient returns once a call has succeeded. Earlier calls are not recorded.
 func (w *world) startClient(l library, p path, target string, every time.Duration) *client {
+	c := w.connectClient(l, p, target)
+	c.start(every)
+	return c
+}
+
+// connectClient is like startClient, but makes no further calls.
+func (w *world) connectClient(l library, p path, target string) *client {
 	c := &client{w: w, worker: w.worker(l, p), target: target}
 	rig.Eventually(w.t, testbed.Timeout, func() error {
 		if r := c.call(); r.Code != codes.OK {
@@ -43,16 +54,36 @@ func (w *world) startClient(l library, p path, target string, every time.Duratio
 		}
 		return nil
 	})
-	var running sync.WaitGroup
-	running.Go(func() { c.repeat(w.t.Context(), every, &running) })
-	w.t.Cleanup(running.Wait)
 	return c
+}
+
+func (c *client) start(every time.Duration) {
+	var running sync.WaitGroup
+	running.Go(func() { c.repeat(c.w.t.Context(), every, &running) })
+	c.w.t.Cleanup(running.Wait)
+}
+
+// switchTo makes further calls on a new channel.
+func (c *client) switchTo(alias string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.alias = alias
+	c.isPaused = false
+}
+
+func (c *client) pause() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.isPaused = true
 }
 
 func (c *client) String() string { return c.worker.Name + " to " + c.target }
 
 func (c *client) call() grpcworker.Response {
-	r, ok := c.worker.Next(c.worker.Send("unary", c.target, method))
+	c.mu.Lock()
+	target := cmp.Or(c.alias, c.target)
+	c.mu.Unlock()
+	r, ok := c.worker.Next(c.worker.Send("unary", target, method))
 	if !ok {
 		return grpcworker.Response{Code: codes.Aborted, Text: "the client has exited"}
 	}
@@ -62,6 +93,10 @@ func (c *client) call() grpcworker.Response {
 func (c *client) repeat(ctx context.Context, every time.Duration, running *sync.WaitGroup) {
 	for ; ctx.Err() == nil; time.Sleep(every) {
 		c.mu.Lock()
+		if c.isPaused {
+			c.mu.Unlock()
+			continue
+		}
 		next := &call{began: time.Now()}
 		c.calls = append(c.calls, next)
 		running.Go(func() {
@@ -98,10 +133,23 @@ func (c *client) between(from, to time.Time) (o outcome) {
 				o.failed = append(o.failed, fmt.Sprintf("%.1fs %s: %.80s", call.began.Sub(from).Seconds(), call.Code, call.Text))
 			}
 			o.calls++
+			o.timeline += call.symbol()
 		}
 		return nil
 	})
 	return o
+}
+
+// ended returns the calls that have ended, in the order in which they began.
+func (c *client) ended() (calls []call) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, call := range c.calls {
+		if call.isDone {
+			calls = append(calls, *call)
+		}
+	}
+	return calls
 }
 
 func (c *client) since(from time.Time) outcome { return c.between(from, time.Now()) }
@@ -138,6 +186,15 @@ type outcome struct {
 	failed []string
 	// failedTogether counts the failed calls that began while the first one was in flight.
 	failedTogether int
+	timeline       string // with a [call.symbol] for each call
+}
+
+// symbol returns a dot for a call that has succeeded, and otherwise the first letter of its status.
+func (c *call) symbol() string {
+	if c.Code == codes.OK {
+		return "."
+	}
+	return c.Code.String()[:1]
 }
 
 func (o outcome) String() string {

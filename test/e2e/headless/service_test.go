@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"google.golang.org/grpc"
@@ -36,6 +37,7 @@ type pod struct {
 	hostname           string
 	isReady, isLeaving bool
 	hangs, fails       atomic.Bool
+	isFollower         atomic.Bool // it rejects calls, and fails its readiness probe
 }
 
 // service is a headless Service with its pods.
@@ -48,14 +50,19 @@ type service struct {
 	subset *service
 	// hasStaleDNS keeps the DNS records as they are.
 	hasStaleDNS bool
-	started     int
-	hostnames   int
+	optsIn      bool
+	// isDeleted and hasWrongSelector leave the Service without endpoints and DNS records.
+	isDeleted, hasWrongSelector bool
+	// leader is the hostname of the only pod that serves, or empty if all do.
+	leader    string
+	started   int
+	hostnames int
 }
 
 // newService creates a Service with ready pods.
 func (w *world) newService(name, mode string, pods int, optsIn bool) *service {
-	s := &service{w: w, name: name, mode: mode}
-	s.create(optsIn)
+	s := &service{w: w, name: name, mode: mode, optsIn: optsIn}
+	s.create()
 	for range pods {
 		s.scaleUp()
 	}
@@ -63,16 +70,17 @@ func (w *world) newService(name, mode string, pods int, optsIn bool) *service {
 }
 
 func (s *service) addSubset(optsIn bool) *service {
-	s.subset = &service{w: s.w, name: s.name + "-even"}
-	s.subset.create(optsIn)
+	s.subset = &service{w: s.w, name: s.name + "-even", optsIn: optsIn}
+	s.subset.create()
 	s.publish()
 	return s.subset
 }
 
-func (s *service) create(optsIn bool) {
+func (s *service) create() {
+	s.isDeleted = false
 	t, api := s.w.t, s.w.node.API
 	_, err := api.Client.CoreV1().Services(api.NS).Create(t.Context(), &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: s.name, Annotations: map[string]string{annotations.BalanceHeadless: strconv.FormatBool(optsIn)}},
+		ObjectMeta: metav1.ObjectMeta{Name: s.name, Annotations: map[string]string{annotations.BalanceHeadless: strconv.FormatBool(s.optsIn)}},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: corev1.ClusterIPNone,
 			Selector:  map[string]string{"app": s.name},
@@ -84,11 +92,47 @@ func (s *service) create(optsIn bool) {
 	must(t, err)
 }
 
-func (s *service) optIn(optsIn bool) {
+// delete removes the Service with its EndpointSlice. Its pods keep running.
+func (s *service) delete() {
 	t, api := s.w.t, s.w.node.API
-	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "%t"}}}`, annotations.BalanceHeadless, optsIn)
-	_, err := api.Client.CoreV1().Services(api.NS).Patch(t.Context(), s.name, types.MergePatchType, patch, metav1.PatchOptions{})
+	s.isDeleted = true
+	must(t, api.Client.CoreV1().Services(api.NS).Delete(t.Context(), s.name, metav1.DeleteOptions{}))
+	must(t, api.Client.DiscoveryV1().EndpointSlices(api.NS).Delete(t.Context(), s.name, metav1.DeleteOptions{}))
+	s.publish()
+}
+
+func (s *service) recreate() {
+	s.create()
+	s.publish()
+}
+
+func (s *service) optIn(optsIn bool) {
+	s.optsIn = optsIn
+	s.patch(fmt.Sprintf(`{"metadata": {"annotations": {%q: "%t"}}}`, annotations.BalanceHeadless, optsIn))
+}
+
+func (s *service) setSelector(app string) {
+	s.hasWrongSelector = app != s.name
+	s.patch(fmt.Sprintf(`{"spec": {"selector": {"app": %q}}}`, app))
+	s.publish()
+}
+
+func (s *service) patch(text string) {
+	if s.isDeleted {
+		return
+	}
+	t, api := s.w.t, s.w.node.API
+	services := api.Client.CoreV1().Services(api.NS)
+	_, err := services.Patch(t.Context(), s.name, types.MergePatchType, []byte(text), metav1.PatchOptions{})
 	must(t, err)
+}
+
+// selected returns the pods that Kubernetes lists for the Service.
+func (s *service) selected() []*pod {
+	if s.isDeleted || s.hasWrongSelector {
+		return nil
+	}
+	return s.pods
 }
 
 func (s *service) slice() *discoveryv1.EndpointSlice {
@@ -97,7 +141,7 @@ func (s *service) slice() *discoveryv1.EndpointSlice {
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports:       []discoveryv1.EndpointPort{{Name: new("grpc"), Port: new(int32(port))}},
 	}
-	for _, p := range s.pods {
+	for _, p := range s.selected() {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 			Addresses:  []string{p.IP},
 			Hostname:   &p.hostname,
@@ -110,21 +154,23 @@ func (s *service) slice() *discoveryv1.EndpointSlice {
 
 // publish updates the EndpointSlices and DNS.
 func (s *service) publish() {
-	t, api := s.w.t, s.w.node.API
-	_, err := api.Client.DiscoveryV1().EndpointSlices(api.NS).Update(t.Context(), s.slice(), metav1.UpdateOptions{})
-	must(t, err)
+	if !s.isDeleted {
+		t, api := s.w.t, s.w.node.API
+		_, err := api.Client.DiscoveryV1().EndpointSlices(api.NS).Update(t.Context(), s.slice(), metav1.UpdateOptions{})
+		must(t, err)
+	}
 	if !s.hasStaleDNS {
 		records := map[string][]string{s.name: nil}
 		for i := range s.hostnames {
 			records[fmt.Sprintf("p%d.%s", i, s.name)] = nil
 		}
-		for _, p := range s.ready() {
-			records[s.name] = append(records[s.name], p.IP)
-			records[p.hostname+"."+s.name] = []string{p.IP}
+		for _, p := range s.selected() {
+			if p.isReady && !p.isLeaving {
+				records[s.name] = append(records[s.name], p.IP)
+				records[p.hostname+"."+s.name] = []string{p.IP}
+			}
 		}
-		for name, addresses := range records {
-			s.w.records.Store(name, addresses)
-		}
+		s.w.dns.update(records)
 	}
 	if s.subset != nil {
 		isOdd := func(p *pod) bool { return p.hostname[len(p.hostname)-1]%2 == 1 }
@@ -170,23 +216,34 @@ func (s *service) scaleUp() *pod {
 // start adds a ready pod. Its name is SERVICE-1-HOSTNAMEnNUMBER.
 func (s *service) start(hostname, ip string) *pod {
 	s.started++
-	p := &pod{TLSPod: s.w.node.NewPodAt(fmt.Sprintf("%s-1-%sn%d", s.name, hostname, s.started), s.mode, ip), hostname: hostname}
+	p := &pod{TLSPod: s.w.newPod(fmt.Sprintf("%s-1-%sn%d", s.name, hostname, s.started), s.mode, ip), hostname: hostname}
 	if p.Bootstrap.PodUID != "" {
 		p.StartSidecar()
 	}
+	p.isFollower.Store(s.leader != "" && s.leader != hostname)
 	s.pods = append(s.pods, p)
 	s.publish()
 	s.serve(p)
 	return p
 }
 
-// serve starts a pod's server, and makes the pod ready.
+// serve starts a pod's server, and makes the pod ready unless it is a follower.
 func (s *service) serve(p *pod) {
 	p.Serve(grpcService, grpc.UnaryInterceptor(p.intercept))
 	s.setReady(p, true)
 }
 
+// setLeader gives a pod a role.
+func (s *service) setLeader(p *pod, isLeader bool) {
+	if isLeader {
+		s.leader = p.hostname
+	}
+	p.isFollower.Store(!isLeader)
+	s.setReady(p, isLeader)
+}
+
 func (s *service) setReady(p *pod, isReady bool) {
+	isReady = isReady && !p.isFollower.Load()
 	p.isReady, p.Pod = isReady, s.w.node.API.SetReady(s.w.t, p.Pod, isReady)
 	s.publish()
 }
@@ -213,6 +270,13 @@ func (w *world) silence(p *pod) {
 	must(w.t, w.node.Network.RouteDel(&netlink.Route{Dst: address, Scope: netlink.SCOPE_LINK}))
 }
 
+// shutDown stops a pod's server gracefully. An idle client may not respond to GOAWAY, so the grace period is short.
+func (p *pod) shutDown() {
+	kill := time.AfterFunc(500*time.Millisecond, p.Server.Stop)
+	defer kill.Stop()
+	p.Server.GracefulStop()
+}
+
 func (p *pod) address() string { return fmt.Sprint(p.IP, ":", port) }
 
 func (p *pod) intercept(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
@@ -222,6 +286,8 @@ func (p *pod) intercept(ctx context.Context, request any, _ *grpc.UnaryServerInf
 		return nil, ctx.Err()
 	case p.fails.Load():
 		return nil, status.Error(codes.Unavailable, "as requested")
+	case p.isFollower.Load():
+		return nil, status.Error(codes.FailedPrecondition, "not the leader")
 	}
 	return next(ctx, request)
 }

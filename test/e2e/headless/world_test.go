@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/test/e2e/internal/clusterdns"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
@@ -55,33 +54,36 @@ const (
 type world struct {
 	t          *testing.T
 	node       *testbed.TLSNode
-	resolvConf string
+	dns        *dns
 	clientPods map[path]*testbed.TLSPod
 	workers    map[string]*grpcworker.Worker
 	commands   map[string][]string // by library
-	records    sync.Map            // by DNS name, without the namespace
+
+	creating sync.Mutex // serializes newPod
 }
 
 // lastAddress counts the server addresses of all tests, which share a network namespace and its neighbor table.
-var lastAddress int
+var lastAddress atomic.Int32
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, clientPods: map[path]*testbed.TLSPod{}, workers: map[string]*grpcworker.Worker{}, commands: map[string][]string{}}
 	w.node = testbed.NewTLSNode(t, nil)
-	namespace := w.node.API.NS
-	w.resolvConf = clusterdns.Serve(t, w.node.Network, strings.TrimSuffix(w.node.Address, "1")+"53", namespace, func(name string) []string {
-		addresses, _ := w.records.Load(strings.TrimSuffix(name, "."+namespace+".svc.cluster.local."))
-		all, _ := addresses.([]string)
-		return all
-	})
+	w.dns = newDNS(t, w.node)
 	_, servers, _ := net.ParseCIDR("10.98.0.0/16")
 	must(t, w.node.Network.RouteReplace(&netlink.Route{Dst: servers, Type: unix.RTN_BLACKHOLE})) // an unused address is silent
 	return w
 }
 
 func newAddress() string {
-	lastAddress++
-	return fmt.Sprintf("10.98.%d.%d", lastAddress/250, 1+lastAddress%250)
+	n := lastAddress.Add(1)
+	return fmt.Sprintf("10.98.%d.%d", n/250, 1+n%250)
+}
+
+// newPod is safe for concurrent use.
+func (w *world) newPod(name, mode, ip string) *testbed.TLSPod {
+	w.creating.Lock()
+	defer w.creating.Unlock()
+	return w.node.NewPodAt(name, mode, ip)
 }
 
 // clientPod returns the pod of the clients on a path.
@@ -109,7 +111,7 @@ func (w *world) worker(l library, p path) *grpcworker.Worker {
 		w.commands[l.name] = l.command(w.t)
 	}
 	const withResolvConf = `mount --bind "$0" /etc/resolv.conf && exec env "$@"`
-	command := slices.Concat([]string{"unshare", "--mount", "sh", "-c", withResolvConf, w.resolvConf,
+	command := slices.Concat([]string{"unshare", "--mount", "sh", "-c", withResolvConf, w.dns.resolvConf(p),
 		fmt.Sprint("DEADLINE_MS=", deadline.Milliseconds())}, w.commands[l.name])
 	worker := grpcworker.Start(w.t, name, command, w.clientPod(p).Network)
 	if _, ok := worker.Next(worker.Send("unary", "dns:///127.0.0.1:1", method)); !ok {
