@@ -90,6 +90,7 @@ func (a *Agent) newUnknownServer(o unknown.Options) *unknown.Server {
 	o.Domain, o.Describe = a.domain, a.queryDescriptors
 	o.Waits, o.Refresh = a.waits, a.publisher.PublishChanges
 	o.Readiness, o.Called = a.clusterReadiness, a.publisher.KeepClusters
+	o.Refusal = a.publisher.Refusal
 	return unknown.New(a.resolver(), o)
 }
 

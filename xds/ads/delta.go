@@ -64,7 +64,7 @@ func (st *stream) receiveDelta(req *discovery.DeltaDiscoveryRequest) error {
 	if len(subscribe)+len(unsubscribe)+len(initial) == 0 {
 		return nil
 	}
-	return st.checkMissingNames()
+	return st.checkMissingNames(t, subscribe)
 }
 
 func (st *stream) applyDelta(t xds.Type, req *discovery.DeltaDiscoveryRequest) func() {

@@ -3,6 +3,8 @@ package ads
 import (
 	"maps"
 
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
+	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
 )
 
@@ -13,10 +15,16 @@ const (
 	searchBytes  = 256 << 10 // per search in a rejected route table, with the client's errors
 )
 
+// fewMissingNames is the number of nonexistent names that a stream keeps even if its namespace has no room.
+const fewMissingNames = 256
+
 // checkMissingNames returns a gRPC status error if the client subscribes to too many nonexistent names. They count for its
-// namespace's account if it has one, and otherwise for the server's own limits.
-func (st *stream) checkMissingNames() error {
+// namespace's account if it has one, and otherwise for the server's own limits. subscribed has the last request's names.
+func (st *stream) checkMissingNames(t xds.Type, subscribed []string) error {
 	st.mu.Lock()
+	if t.HasWildcard() && len(st.types[t].missing) > fewMissingNames {
+		st.types[t].forgetBeyond(subscribed, st.holding.Room(intake.KnownNames).Bytes)
+	}
 	st.countMissingLocked()
 	missing := st.missingBytes
 	st.mu.Unlock()
@@ -24,6 +32,29 @@ func (st *stream) checkMissingNames() error {
 		return st.chargeKept()
 	}
 	return st.usage.SetMissing(missing)
+}
+
+// forgetBeyond drops the subscriptions to those of the names that do not exist and do not fit in room bytes. These are
+// clusters or listeners that the view has refused. Ending the stream would only make the client request them again.
+func (ts *typeState) forgetBeyond(names []string, room int) {
+	forgotten := 0
+	for _, name := range names {
+		if _, isMissing := ts.missing[name]; !isMissing {
+			continue
+		}
+		room -= 2*nameBytes + len(name)
+		if room >= 0 {
+			continue
+		}
+		delete(ts.missing, name)
+		forgotten++
+		if forgotten > fewMissingNames { // a call may be waiting for the response, but not thousands
+			delete(ts.notFound, name)
+		}
+	}
+	if forgotten > fewMissingNames {
+		ts.missing, ts.notFound = shrink(ts.missing), shrink(ts.notFound)
+	}
 }
 
 func (st *stream) numMissingLocked() (n int) {

@@ -28,7 +28,7 @@ func (st *stream) receiveSotW(req *discovery.DiscoveryRequest) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return st.checkMissingNames()
+	return st.checkMissingNames(t, names)
 }
 
 // isFullSet reports whether SotW responses of the type must contain all of the client's resources, so that omitting a

@@ -49,8 +49,6 @@ func (c *Compiler) Limits() (r budget.Report) {
 		refuse(budget.SplitPorts, name.Namespace, name)
 	}
 
-	if c.options.MaxRequestedBytes > 0 {
-		r.AddUsage(budget.Requested, c.options.MaxRequestedBytes, c.requestedUsage.bytes)
-	}
+	r.AddUsage(budget.Requested, c.scale.Of(budget.Requested), c.requestedUsage.bytes)
 	return r
 }

@@ -21,7 +21,7 @@ import (
 //	ads.stream               per stream: the subscribed and held names. It sends the first match in its scopes ◀──┐
 //	  │ Ask                                                                                                       │
 //	  ▼                                                                                                           │
-//	publish.clusterRequests  per stream: the names that it references, and their limits                           │
+//	publish.clusterRequests  per stream: the names that it references, and those that were refused                │
 //	  │ RequestClusters                                                                                           │
 //	  ▼                                                                                                           │
 //	Compiler                 per namespace and name: the tables below ───────────────── xds.Update ───────────────┘

@@ -1,19 +1,26 @@
 package resources
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // Clients can request one Service under any number of names, and each name gets its own copy of the endpoints or routes.
 // The Service can also grow afterward. While a namespace is over [Options.MaxRequestedBytes], the compiler therefore
 // leaves its requested resources as they are. The caller must release names, and then call [Compiler.CatchUpRequested].
+// The caller also decides which names to request at all; see refused.go.
 
 // requestedUsage is the memory for what clients have requested by name. Compiler.mu guards it.
 type requestedUsage struct {
 	bytes     map[string]int  // by namespace
 	postponed map[string]bool // namespaces with outdated resources
+	// isCatchingUp is set during [Compiler.CatchUpRequested], which enforces the limit itself.
+	isCatchingUp bool
 }
 
 // nameBytes estimates the compiler's state for a requested name.
@@ -60,6 +67,7 @@ func (u *requestedUsage) add(namespace string, bytes int) {
 	u.bytes[namespace] += bytes
 	if u.bytes[namespace] == 0 {
 		delete(u.bytes, namespace)
+		delete(u.postponed, namespace)
 	}
 }
 
@@ -84,7 +92,7 @@ func (c *Compiler) hasRequestedTooMuch(namespace string) bool {
 // postponeRequested reports whether a resource in the scope must not be compiled now. c.mu must be held.
 func (c *Compiler) postponeRequested(scope xds.Scope) bool {
 	namespace := requesterOf(scope)
-	if !c.hasRequestedTooMuch(namespace) {
+	if c.requestedUsage.isCatchingUp || !c.hasRequestedTooMuch(namespace) {
 		return false
 	}
 	if c.requestedUsage.postponed == nil {
@@ -94,15 +102,101 @@ func (c *Compiler) postponeRequested(scope xds.Scope) bool {
 	return true
 }
 
-// CatchUpRequested compiles the requested resources of namespaces that are no longer over [Options.MaxRequestedBytes].
-func (c *Compiler) CatchUpRequested(dir Services) xds.Update {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, namespace := range sortedKeys(c.requestedUsage.postponed, strings.Compare) {
-		if !c.hasRequestedTooMuch(namespace) {
-			delete(c.requestedUsage.postponed, namespace)
-			c.recompile(c.resolver(dir), invalidation{namespace: namespace, all: true})
+// RequestedSize estimates the memory that a namespace's clients free by releasing a name. id has no scope.
+func (c *Compiler) RequestedSize(namespace string, id xds.ID) int {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	bytes := nameBytes(id.Name)
+	for socket := range c.placeholders[requestID{namespace, id.Name}] {
+		bytes += c.publishedBytes(xds.Cluster, id.Name, xds.FallbackScope(namespace, socket))
+	}
+	for _, scope := range []xds.Scope{xds.DemandScope(namespace), xds.ProxylessScope(namespace)} {
+		bytes += c.publishedBytes(id.Type, id.Name, scope)
+		if id.Type == xds.Cluster {
+			bytes += c.publishedBytes(xds.Endpoint, id.Name, scope)
 		}
 	}
-	return c.takeUpdate()
+	return bytes
+}
+
+// publishedBytes estimates the memory of a resource and its variants. c.mu must be held for reading or writing.
+func (c *Compiler) publishedBytes(t xds.Type, name string, scope xds.Scope) int {
+	bytes := resourceBytes(c.published[xds.ID{Type: t, Name: name, Scope: scope}])
+	for _, v := range c.variants[scope] {
+		bytes += resourceBytes(c.published[xds.ID{Type: t, Name: name, Scope: v.scope}])
+	}
+	return bytes
+}
+
+// CatchUpRequested compiles the requested resources of a namespace that has been over [Options.MaxRequestedBytes]. It
+// removes the resources that would grow beyond maxBytes, and returns their names with the bytes that each one needs. The
+// caller must release those names.
+func (c *Compiler) CatchUpRequested(dir Services, namespace string, maxBytes int) (xds.Update, map[xds.ID]int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	usage := &c.requestedUsage
+	if !usage.postponed[namespace] {
+		return xds.Update{}, nil
+	}
+	delete(usage.postponed, namespace)
+	usage.isCatchingUp = true
+	r, names := c.resolver(dir), c.requestedBy(namespace)
+	overgrown := map[xds.ID]int{}
+	needed := map[string]int{} // by destination, so that its other names are not rendered in vain
+	for _, id := range sortedKeys(names, compareNames) {
+		d, before := names[id], usage.bytes[namespace]
+		destination := destinationKey(id, d.subjects)
+		size, isOvergrown := needed[destination]
+		if !isOvergrown {
+			d.compile(r)
+			isOvergrown = destination != "" && usage.bytes[namespace] > max(before, maxBytes)
+		}
+		if !isOvergrown {
+			continue
+		}
+		before = usage.bytes[namespace]
+		c.removeRequested(id)
+		needed[destination] = max(size, before-usage.bytes[namespace])
+		overgrown[xds.ID{Type: id.Type, Name: id.Name}] = needed[destination]
+	}
+	usage.isCatchingUp = false
+	return c.takeUpdate(), overgrown
+}
+
+func compareNames(a, b xds.ID) int {
+	return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
+}
+
+// requestedBy returns what a namespace's clients have requested. c.mu must be held for reading or writing.
+func (c *Compiler) requestedBy(namespace string) map[xds.ID]*dependent {
+	names := map[xds.ID]*dependent{}
+	for id, q := range c.requested {
+		if id.namespace == namespace {
+			names[xds.ID{Type: xds.Cluster, Name: id.name, Scope: xds.DemandScope(namespace)}] = &q.dependent
+		}
+	}
+	for id, p := range c.proxyless {
+		if id.namespace == namespace {
+			names[xds.ID{Type: id.t, Name: id.name, Scope: xds.ProxylessScope(namespace)}] = &p.dependent
+		}
+	}
+	return names
+}
+
+// destinationKey returns a text that is equal for names of the same kind and destination. It is empty for a name without a
+// destination, whose resources cannot grow.
+func destinationKey(id xds.ID, subjects []endpoints.Subject) string {
+	if len(subjects) == 0 {
+		return ""
+	}
+	return fmt.Sprint(id.Type, clustername.Parse(id.Name).Kind, subjects)
+}
+
+// removeRequested removes a requested listener, or a cluster with its endpoints. c.mu must be held.
+func (c *Compiler) removeRequested(id xds.ID) {
+	if id.Type == xds.Cluster {
+		c.removeCluster(id.Name, id.Scope)
+	} else {
+		c.remove(id.Type, id.Name, id.Scope)
+	}
 }

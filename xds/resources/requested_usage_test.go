@@ -35,14 +35,20 @@ func TestRequestedClustersStopGrowingAtTheLimit(t *testing.T) {
 		t.Errorf("%d bytes are requested, want just above %d", got, limit)
 	}
 
-	m.publish(m.c.ReleaseClusters("prod", unknownSocket, names[20:]))
-	m.publish(m.c.CatchUpRequested(m.dir))
-	for _, name := range names[:20] {
+	u, overgrown := m.c.CatchUpRequested(m.dir, "prod", limit)
+	m.publish(u)
+	if got := m.c.RequestedBytes("prod"); got > limit || len(overgrown) == 0 || len(overgrown) > len(names)*9/10 {
+		t.Errorf("%d bytes are requested without %d names", got, len(overgrown))
+	}
+	for _, name := range names {
+		if overgrown[xds.ID{Type: xds.Cluster, Name: name}] > 0 {
+			continue
+		}
 		if got := len(addrsOf(t, m.published[xds.ID{Type: xds.Endpoint, Name: name, Scope: xds.DemandScope("prod")}])); got != pods {
 			t.Errorf("%s has %d endpoints", name, got)
 		}
 	}
-	m.publish(m.c.ReleaseClusters("prod", unknownSocket, names[:20]))
+	m.publish(m.c.ReleaseClusters("prod", unknownSocket, names))
 	if got := m.c.RequestedBytes("prod"); got != 0 {
 		t.Errorf("%d bytes remain", got)
 	}

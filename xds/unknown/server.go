@@ -6,6 +6,7 @@
 //	the target requires on-demand clusters            UNAVAILABLE
 //	the agent has not synced yet                      UNAVAILABLE
 //	the service is known, but not yet to the sidecar  UNAVAILABLE
+//	the caller's namespace has no room for its name   RESOURCE_EXHAUSTED, with the limit
 //	discovery of a possible provider is in progress   waits up to a second, then UNAVAILABLE
 //	discovery of a possible provider failed           UNAVAILABLE, with the reason and next attempt
 //	its pods are not ready or do not list services    UNAVAILABLE, with the reason
@@ -88,6 +89,8 @@ type Options struct {
 	Deliver func(node, cluster string)
 	// Called, if set, receives the cluster of each call, which was a placeholder or missing.
 	Called func(namespace string, clusters ...string)
+	// Refusal, if set, returns a gRPC status error if a limit keeps a cluster from a namespace's sidecars.
+	Refusal func(namespace, cluster string) error
 	// Describe, if set, queries one of an owner's pods for descriptors that are not cached. It returns a response with
 	// files, or an error.
 	Describe func(context.Context, *nodecache.Owner, uint16, *reflectionv1.ServerReflectionRequest) (*reflectionv1.ServerReflectionResponse, error)
@@ -193,9 +196,10 @@ func (s *Server) handle(_ any, stream grpc.ServerStream) error {
 	}
 	call := Call{Node: cmp.Or(pod, node), Authority: first(md, ":authority"), Path: path, Form: s.options.Form(node, pod), Domain: s.options.Domain}
 	namespace, _, _ := strings.Cut(call.Node, "/")
+	route := resources.RouteByName(resources.Call{Namespace: namespace, Authority: call.Authority, Path: path, Form: resources.OnDemand})
+	called := cmp.Or(cluster, route.Cluster)
 	if s.options.Called != nil {
-		route := resources.RouteByName(resources.Call{Namespace: namespace, Authority: call.Authority, Path: path, Form: resources.OnDemand})
-		s.options.Called(namespace, cmp.Or(cluster, route.Cluster))
+		s.options.Called(namespace, called)
 	}
 	if cluster != "" {
 		// A redirected call is explained by the address that was dialed, whatever its authority.
@@ -214,6 +218,11 @@ func (s *Server) handle(_ any, stream grpc.ServerStream) error {
 	}
 	if d.Deliver != "" {
 		s.options.Deliver(call.Node, d.Deliver)
+	}
+	if d.Known && s.options.Refusal != nil {
+		if err := s.options.Refusal(namespace, called); err != nil {
+			return err
+		}
 	}
 	if d.Known && canRetry {
 		return s.requestRetry(stream, applyTime, d.Status.Message())

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
-	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -26,6 +25,8 @@ type namespaceUse struct {
 	peakNames       int             // maps do not shrink
 	nameBytes       int
 	part            int // of the namespace's requested bytes; see shares.go
+	sets            []*nameSet
+	refusalBytes    int // of the sets
 	modes           []resources.ClusterMode
 	callers         []resources.TLSCaller
 }
@@ -110,10 +111,24 @@ func (p *Publisher) expireClusters(now time.Time) {
 
 // KeepClusters records that calls from a namespace found a placeholder or no cluster under one of the names.
 func (p *Publisher) KeepClusters(namespace string, names ...string) {
-	p.update(func() xds.Update { return p.compiler.KeepClusters(namespace, names) })
+	p.mu.Lock()
+	defer p.unlock()
+	p.publishLocked(p.compiler.KeepClusters(namespace, names))
+	for r := range p.requests {
+		if r.client.Namespace == namespace {
+			r.set.markCalledLocked(names)
+		}
+	}
 }
 
 // WakeClusters records that calls from a namespace to some gRPC services are waiting for their clusters.
 func (p *Publisher) WakeClusters(namespace string, services []string) {
-	p.update(func() xds.Update { return p.compiler.WakeClusters(namespace, services) })
+	p.mu.Lock()
+	defer p.unlock()
+	p.publishLocked(p.compiler.WakeClusters(namespace, services))
+	for r := range p.requests {
+		if r.client.Namespace == namespace {
+			r.set.markWaitingLocked(services)
+		}
+	}
 }

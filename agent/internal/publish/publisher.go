@@ -10,11 +10,13 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -51,7 +53,9 @@ type Options struct {
 	Logger       *slog.Logger
 	Metrics      prometheus.Registerer
 
-	injectFault fault // only set by tests
+	// Only set by tests.
+	injectFault    fault
+	requestedLimit int
 }
 
 // fault modifies an update before it is published. It is called with Publisher.mu held.
@@ -69,8 +73,10 @@ type Publisher struct {
 	invalidResources   prometheus.Counter
 	refusedDescriptors prometheus.Counter
 	routeExchanges     prometheus.Counter
+	refusedNames       prometheus.Counter
 
 	callersChanged notify.Signal // see TLSCallersChanged
+	wasFresh       atomic.Bool   // IsFresh at the last tick, because it must not be called with mu held
 
 	// mu guards the fields below and the requests of all streams.
 	mu            sync.Mutex
@@ -83,6 +89,9 @@ type Publisher struct {
 	references     map[string]int               // the sum of namespaceUse.names, by namespace
 	claimed        map[string]int               // see admitClaimLocked
 	refused        map[budget.Refusal]time.Time // when clients were last refused
+	refusalBytes   map[requester]int            // the sum of namespaceUse.refusalBytes
+	explanations   map[xds.ID]*explanation      // the placeholders of refused names
+	swept          map[requester]bool           // makeRoomLocked has found nothing to release since the last tick
 	uses           map[*namespaceUse]struct{}   // one per open stream
 	released       map[string]time.Time         // when a stream last ended, by namespace
 	needsUpstreams bool                         // for all requests; see preloadUpstreams
@@ -110,8 +119,9 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		admitted: map[string]uint64{}, sampling: map[string]sampling{},
 		steering: newSteering(), uses: map[*namespaceUse]struct{}{}, released: map[string]time.Time{},
 		destination: c.Destination, references: map[string]int{}, claimed: map[string]int{},
-		requestedLimit: scale.Of(budget.Requested), claimedLimit: scale.Of(budget.Claimed),
-		refused: map[budget.Refusal]time.Time{},
+		requestedLimit: cmp.Or(o.requestedLimit, scale.Of(budget.Requested)), claimedLimit: scale.Of(budget.Claimed),
+		refused: map[budget.Refusal]time.Time{}, refusalBytes: map[requester]int{},
+		explanations: map[xds.ID]*explanation{}, swept: map[requester]bool{},
 	}
 	if o.Stages == nil {
 		p.o.Stages = syncstate.Complete(o.Store)
@@ -124,7 +134,7 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		defer p.unlock()
 		p.o.Server.Publish(due())
 	})
-	c.MaxRequestedBytes = p.requestedLimit
+	c.MaxRequestedBytes = p.maxRequestedBytes()
 	c.Report, c.TablePacer = p.reportInvalid, tablePacer{}
 	loads := &loadPacer{pauses: map[string]*loadPause{}, resume: func() { p.update(p.compiler.ResumeLoads) }}
 	c.PaceLoad = loads.pace
@@ -135,6 +145,7 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 	p.invalidResources = counter("fingerpost_invalid_resources_total", "Number of xDS resources that were dropped because they failed validation.")
 	p.refusedDescriptors = counter("fingerpost_transcode_refused_total", "Number of descriptor sets that cannot be used for JSON transcoding.")
 	p.routeExchanges = counter("fingerpost_on_demand_exchanged_total", "Number of streams whose client called so many unknown names that its on-demand requests were disabled.")
+	p.refusedNames = counter("fingerpost_refused_names_total", "Number of clusters and listeners that a client did not get, because its namespace had reached a limit.")
 	p.subscription = o.Directory.SubscribeServices()
 	p.update(func() xds.Update { return p.compiler.Initial() })
 	return p, nil
@@ -171,8 +182,10 @@ func (p *Publisher) Run(ctx context.Context, listed syncstate.Stage) {
 			p.preloadUpstreams()
 			p.pruneNamespaces(now)
 			p.rechargeNames()
+			p.retryRefusedNames(now)
 			p.expireSteering(now)
 			isFresh := p.o.Stages.IsFresh()
+			p.wasFresh.Store(isFresh)
 			if isFresh {
 				p.expireClusters(now)
 			}

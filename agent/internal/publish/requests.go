@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -13,8 +14,9 @@ import (
 )
 
 const (
-	// unservedThreshold is the number of never served clusters at which a client is switched to the limited route table,
-	// which requests no more clusters. Each cluster costs memory in the client. It switches back at half that number.
+	// unservedThreshold is the number of refused or never served clusters at which a client is switched to the limited
+	// route table, which requests no more clusters. Each cluster costs memory in the client. It switches back at half
+	// that number.
 	unservedThreshold = 64
 	// maxUnserved limits a stream's unserved clusters until its client has switched to the limited route table.
 	maxUnserved = 1 << 10
@@ -37,6 +39,7 @@ type clusterRequests struct {
 
 	// Publisher.mu guards the fields below.
 	use            *namespaceUse
+	set            *nameSet
 	unknown        []string        // includes all names that have never been served
 	needsUpstreams bool            // see preloadUpstreams
 	names          map[string]bool // true if the client requested the cluster for a call, false if it was preloaded
@@ -62,61 +65,118 @@ func (p *Publisher) RequestedClusters() map[string][]string {
 	return all
 }
 
-// Ask publishes the clusters, and placeholders for those that no workload serves.
+// Ask publishes the clusters, and placeholders for those that no workload serves or that do not fit.
 func (r *clusterRequests) Ask(names []string, byClient bool) (scopes []xds.Scope) {
-	p := r.publisher
-	p.inBatches(r.use, names, namesPerLock, func(batch []string) bool {
+	r.publisher.inBatches(names, namesPerLock, func(batch []string) {
 		if r.closed {
-			return false
+			return
 		}
-		if added := r.selectNewLocked(batch); len(added) > 0 {
-			room := maxUnserved - r.countUnknownLocked()
-			r.acceptLocked(p.compiler.RequestClusters(p.o.Directory, r.client.Namespace, r.socket, added, room))
-		}
+		r.set.admitLocked(clusterIDs(r.selectNewLocked(batch)), intake.NewNames, largeNameBytes, r.takeLocked)
 		if byClient {
 			r.markCalledLocked(batch)
 		}
 		if changed := r.updateScopesLocked(batch); changed != nil {
 			scopes = changed
 		}
-		return true
 	})
 	return scopes
 }
 
-// resume implements [ads.View.Resume].
+// resume implements [ads.View.Resume]. The clusters that the client has used go first, and those that were refused stay so
+// until the other clients have had time to reconnect.
 func (r *clusterRequests) resume(requested []string, held map[string]string) []xds.Scope {
 	p := r.publisher
-	add := func(names []string, areHeld bool) bool {
-		// Expired names make room for the next batch.
-		return p.inBatches(r.use, names, maxRequested/4, func(batch []string) bool {
-			if r.closed {
-				return false
-			}
-			r.acceptLocked(p.compiler.ResumeClusters(p.o.Directory, r.client.Namespace, r.socket, r.selectNewLocked(batch), areHeld))
-			return true
-		})
+	var used, refused []string
+	for name, version := range held {
+		if resources.IsRefusedVersion(version) {
+			refused = append(refused, name)
+		} else {
+			used = append(used, name)
+		}
 	}
-	if !add(slices.Collect(maps.Keys(held)), true) || !add(requested, false) {
-		return nil
-	}
+	r.resumeNames(used, true)
+	p.inBatches(refused, namesPerLock, func(batch []string) {
+		if !r.closed {
+			room := p.requestedRoomLocked(r.client.Namespace, intake.NewNames)
+			r.set.refuseLocked(clusterIDs(r.selectNewLocked(batch)), nil, room)
+		}
+	})
+	r.resumeNames(requested, false)
 	p.mu.Lock()
 	defer p.unlock()
 	if r.closed {
 		return nil
 	}
 	r.markCalledLocked(requested)
-	_ = r.use.setPart(r.use.part) // a refusal ends the stream
 	return r.updateScopesLocked(r.allNamesLocked())
 }
 
-// selectNewLocked returns the names that the client does not have yet, without duplicates, and as far as there is room.
+// resumeNames adds names from an earlier stream. areHeld is set if the client still has their clusters.
+func (r *clusterRequests) resumeNames(names []string, areHeld bool) {
+	p, level := r.publisher, intake.NewNames
+	if areHeld {
+		level = intake.KnownNames
+	}
+	take := func(ids []xds.ID) {
+		r.acceptLocked(p.compiler.ResumeClusters(p.o.Directory, r.client.Namespace, r.socket, namesOf(ids), areHeld))
+	}
+	p.inBatches(names, maxRequested/4, func(batch []string) { // expired names make room for the next batch
+		if r.closed {
+			return
+		}
+		ids := clusterIDs(r.selectNewLocked(batch))
+		if !areHeld {
+			ids = r.set.skipDeadLocked(ids)
+		}
+		r.set.admitLocked(ids, level, usualNameBytes, take)
+	})
+}
+
+// takeLocked implements [nameHolder].
+func (r *clusterRequests) takeLocked(ids []xds.ID) {
+	p := r.publisher
+	names := namesOf(ids[:min(len(ids), maxRequested-len(r.names))])
+	room := maxUnserved - r.countUnknownLocked()
+	r.acceptLocked(p.compiler.RequestClusters(p.o.Directory, r.client.Namespace, r.socket, names, room))
+}
+
+// heldLocked implements [nameHolder].
+func (r *clusterRequests) heldLocked() []xds.ID { return clusterIDs(r.allNamesLocked()) }
+
+// holdsLocked implements [nameHolder].
+func (r *clusterRequests) holdsLocked(id xds.ID) bool {
+	_, ok := r.names[id.Name]
+	return ok && id.Type == xds.Cluster
+}
+
+// releaseLocked implements [nameHolder].
+func (r *clusterRequests) releaseLocked(ids []xds.ID) {
+	for _, id := range ids {
+		if r.names[id.Name] {
+			r.set.markRequestedLocked(id)
+		}
+	}
+	r.dropLocked(namesOf(ids))
+}
+
+// usersLocked implements [nameHolder].
+func (r *clusterRequests) usersLocked([]xds.ID) []xds.ID { return nil }
+
+// explainLocked implements [nameHolder]. The server behind unknown.sock gets the reason from [Publisher.Refusal].
+func (r *clusterRequests) explainLocked(id xds.ID, _ string) *explanation {
+	id.Scope = resources.RefusedClusterScope(r.client.Namespace, r.socket)
+	return r.publisher.addExplanationLocked(id, "", func() (*xds.Resource, error) {
+		return resources.RefusedCluster(r.client.Namespace, r.socket, id.Name)
+	})
+}
+
+// selectNewLocked returns the valid names that the client does not have yet, without duplicates, and up to maxRequested.
 func (r *clusterRequests) selectNewLocked(names []string) []string {
 	seen := map[string]bool{}
 	added := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		_, has := r.names[name]
 		has, seen[name] = has || seen[name], true
-		return has
+		return has || !clustername.Parse(name).IsRequestable(r.client.Namespace)
 	})
 	if excess := len(r.names) + len(added) - maxRequested; excess > 0 {
 		r.dropExpiredLocked(max(excess, maxRequested/16))
@@ -144,12 +204,12 @@ func (r *clusterRequests) dropExpiredLocked(n int) {
 
 // acceptLocked adds the names that the compiler has accepted, and publishes their clusters.
 func (r *clusterRequests) acceptLocked(u xds.Update, names []string) {
+	r.publisher.publishLocked(u)
 	for _, name := range names {
-		r.names[name] = false
+		r.names[name] = r.set.wasRequestedLocked(clusterID(name))
 		r.publisher.addNameLocked(r.use, name)
 	}
 	r.unknown = append(r.unknown, names...)
-	r.publisher.publishLocked(u)
 }
 
 // markCalledLocked records that the client has requested names for its calls.
@@ -157,6 +217,8 @@ func (r *clusterRequests) markCalledLocked(names []string) {
 	for _, name := range names {
 		if _, ok := r.names[name]; ok {
 			r.names[name] = true
+		} else {
+			r.set.markRequestedLocked(clusterID(name))
 		}
 	}
 	r.learnLocked(names, time.Now())
@@ -193,7 +255,7 @@ func (r *clusterRequests) updateScopesLocked(names []string) []xds.Scope {
 // updateModeLocked switches the client to or from the limited route table, and reports whether it did.
 func (r *clusterRequests) updateModeLocked() (changed bool) {
 	p := r.publisher
-	switch unknown := r.countUnknownLocked(); {
+	switch unknown := r.countUnknownLocked() + r.set.numRefused; {
 	case r.limitedMode && unknown <= unservedThreshold/2:
 		r.limitedMode = false
 	case !r.limitedMode && unknown >= unservedThreshold && p.addModeLocked(r.use, resources.OnDemandLimited) == nil:
@@ -223,9 +285,10 @@ func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 }
 
 // withPlaceholders prepends the scopes that hide real clusters: those of re-entry clusters, and of the placeholders for
-// clusters without endpoints.
+// clusters without endpoints. It appends the scope of the refused clusters.
 func (r *clusterRequests) withPlaceholders(client resources.Client, scopes []xds.Scope) []xds.Scope {
-	return slices.Concat(client.ReentryScopes(), []xds.Scope{xds.UnreadyScope(client.Namespace, r.socket)}, scopes)
+	first := append(client.ReentryScopes(), xds.UnreadyScope(client.Namespace, r.socket))
+	return append(slices.Concat(first, scopes), resources.RefusedClusterScope(client.Namespace, r.socket))
 }
 
 // learnLocked records clusters as dependencies of the workload if the client requested them itself and they are served.
@@ -239,7 +302,12 @@ func (r *clusterRequests) learnLocked(names []string, now time.Time) {
 }
 
 // Drop removes clusters that the client no longer subscribes to.
-func (r *clusterRequests) Drop(names []string) { r.publisher.dropInBatches(names, r.dropLocked) }
+func (r *clusterRequests) Drop(names []string) {
+	r.publisher.inBatches(names, namesPerLock, func(batch []string) {
+		r.dropLocked(batch)
+		r.set.forgetLocked(clusterIDs(batch))
+	})
+}
 
 func (r *clusterRequests) dropLocked(names []string) {
 	p := r.publisher
@@ -265,6 +333,7 @@ func (r *clusterRequests) markClosed() []string {
 		return nil
 	}
 	r.closed = true
+	r.set.closeLocked()
 	r.publisher.removeRequestsLocked(r)
 	names := r.allNamesLocked()
 	r.learnLocked(names, time.Now())

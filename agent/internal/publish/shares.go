@@ -1,7 +1,6 @@
 package publish
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/xds"
 )
 
@@ -25,28 +25,15 @@ const (
 	namesPerLock = 256
 	// referenceBytes is the memory of a stream's reference to a name, without the name.
 	referenceBytes = 64
+	// unchargedBytes is by how much a stream's names may exceed what its namespace's account has room for.
+	unchargedBytes = 64 << 10
 )
 
-// inBatches calls f with p.mu held for each batch of a stream's names, and charges the stream for what f has changed. It
-// stops and returns false if f returns false or there is no room, which ends the stream.
-func (p *Publisher) inBatches(use *namespaceUse, names []string, size int, f func(batch []string) bool) bool {
+// inBatches calls f with p.mu held for each batch of a stream's names.
+func (p *Publisher) inBatches(names []string, size int, f func(batch []string)) {
 	for batch := range slices.Chunk(names, size) {
 		p.mu.Lock()
-		before := p.compiler.RequestedBytes(use.namespace)
-		ok := f(batch) && p.chargeLocked(use, before)
-		p.unlock()
-		if !ok {
-			return false
-		}
-	}
-	return true
-}
-
-// dropInBatches is like inBatches for releasing names, which always succeeds. rechargeNames refunds them.
-func (p *Publisher) dropInBatches(names []string, dropLocked func(batch []string)) {
-	for batch := range slices.Chunk(names, namesPerLock) {
-		p.mu.Lock()
-		dropLocked(batch)
+		f(batch)
 		p.unlock()
 	}
 }
@@ -75,33 +62,16 @@ func (p *Publisher) removeNameLocked(use *namespaceUse, name string) {
 	}
 }
 
-// chargeLocked charges a stream for the growth of its namespace's requested bytes, and reports whether there was room.
-func (p *Publisher) chargeLocked(use *namespaceUse, before int) bool {
-	requested := p.compiler.RequestedBytes(use.namespace)
-	// The excess may be due to others who claim the namespace, so rechargeNames decides for an authenticated client.
-	if requested > p.requestedLimit && !use.isAuthenticated {
-		use.holding.Fail(p.refuseRequestsLocked(use.namespace))
-		return false
-	}
-	return use.setPart(use.part+max(requested-before, 0)) == nil
-}
-
-// setPart charges the stream for its names and a part of the requested bytes. A refusal ends the stream.
-func (use *namespaceUse) setPart(bytes int) error {
+// setPart charges the stream for its names and a part of the requested bytes. It returns the bytes that do not fit.
+func (use *namespaceUse) setPart(bytes int) (excess int) {
 	use.part = bytes
-	return use.holding.Set(referenceBytes*use.peakNames + use.nameBytes + use.part)
+	return use.holding.SetUpTo(referenceBytes*use.peakNames + use.nameBytes + use.part + use.refusalBytes)
 }
 
 // fairPartLocked returns a stream's part of the bytes that its namespace has requested, by its number of names.
 func (p *Publisher) fairPartLocked(use *namespaceUse) int {
 	requested, references := p.compiler.RequestedBytes(use.namespace), max(p.references[use.namespace], 1)
 	return int(int64(requested) * int64(use.names) / int64(references))
-}
-
-// refuseRequestsLocked returns the error for a namespace whose clients have requested too much.
-func (p *Publisher) refuseRequestsLocked(namespace string) error {
-	p.refused[budget.ClientRefusal(budget.Requested, p.requestedLimit, namespace)] = time.Now()
-	return status.Error(codes.ResourceExhausted, budget.Requested.Exceeded(namespace, p.requestedLimit))
 }
 
 // Limits returns the state of the limits that the publisher and its compiler enforce.
@@ -115,38 +85,27 @@ func (p *Publisher) Limits() budget.Report {
 }
 
 // rechargeNames divides the requested bytes among the streams again, because resources change in size, and the client
-// that has paid for a resource may leave.
+// that has paid for a resource may leave. It refuses the names that have grown too much.
 func (p *Publisher) rechargeNames() {
 	p.mu.Lock()
 	defer p.unlock()
 	maps.DeleteFunc(p.refused, func(_ budget.Refusal, at time.Time) bool { return time.Since(at) > refusalTime })
-	for use := range p.uses { // refunds go first, to make room
-		_ = use.setPart(min(use.part, p.fairPartLocked(use)))
+	clear(p.swept)
+	for _, namespace := range slices.Collect(maps.Keys(p.references)) {
+		p.limitGrowthLocked(namespace)
 	}
+	p.refundLocked()
 	for use := range p.uses {
-		_ = use.setPart(p.fairPartLocked(use))
-	}
-	for namespace := range p.references {
-		if excess := p.compiler.RequestedBytes(namespace) - p.requestedLimit; excess > 0 {
-			p.endStreamsLocked(namespace, excess)
+		if excess := use.setPart(p.fairPartLocked(use)); excess > unchargedBytes {
+			p.shedLocked(use.sets, nil, excess, use.holding.Room(intake.NewNames))
 		}
-	}
-	if u := p.compiler.CatchUpRequested(p.o.Directory); !u.Empty() {
-		p.publishLocked(u)
 	}
 }
 
-// endStreamsLocked ends streams of a namespace that pay for the given bytes: first the unauthenticated streams, and then
-// those with the most names.
-func (p *Publisher) endStreamsLocked(namespace string, bytes int) {
-	uses := slices.SortedFunc(maps.Keys(p.uses), func(a, b *namespaceUse) int {
-		return cmp.Or(cmp.Compare(a.tenant(), b.tenant()), cmp.Compare(b.names, a.names))
-	})
-	for _, use := range uses {
-		if use.namespace == namespace && use.part > 0 && bytes > 0 {
-			bytes -= use.part
-			use.holding.Fail(p.refuseRequestsLocked(namespace))
-		}
+// refundLocked lowers the charges for the names that have been released or have shrunk.
+func (p *Publisher) refundLocked() {
+	for use := range p.uses {
+		use.setPart(min(use.part, p.fairPartLocked(use)))
 	}
 }
 

@@ -21,7 +21,9 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-func newSyncedPublisher(t *testing.T) *Publisher {
+func newSyncedPublisher(t *testing.T) *Publisher { return newLimitedPublisher(t, 0) }
+
+func newLimitedPublisher(t *testing.T, requestedLimit int) *Publisher {
 	log, directory := slog.New(slog.DiscardHandler), nodecache.New(nodecache.Options{})
 	p, err := New(Options{
 		Directory:     directory,
@@ -31,6 +33,8 @@ func newSyncedPublisher(t *testing.T) *Publisher {
 		UnknownSocket: "/run/unknown.sock",
 		Logger:        log,
 		Metrics:       prometheus.NewRegistry(),
+
+		requestedLimit: requestedLimit,
 	}, resources.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -61,6 +61,9 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		Module:         moduleFor(&client, in.Node),
 		Closed:         func() { p.releaseNamespace(use) },
 	}
+	if client.Proxyless {
+		v.Scopes = append(v.Scopes, resources.RefusedListenerScope(client.Namespace))
+	}
 	if p.compiler.NamesSpans(&client) {
 		// The pod is looked up when the first listener is sent, because the store may not have synced yet.
 		service := sync.OnceValue(func() string { return p.spanService(&client) })
@@ -152,6 +155,7 @@ func (p *Publisher) addRequests(r *clusterRequests) {
 		r.socket = s
 	}
 	sockets[r.socket]++
+	r.set = p.addNameSetLocked(r.use, r)
 }
 
 func (p *Publisher) removeRequestsLocked(r *clusterRequests) {

@@ -40,6 +40,10 @@ const (
 	// first message of a new sidecar.
 	largeCharge = 1 << 20
 
+	// largeMessage is the decoded size above which a message does not count against the smaller charges of its tenant. It is
+	// gone in a moment, so a sidecar's report must not cost a client its names or its connection.
+	largeMessage = 128 << 10
+
 	logInterval = 10 * time.Second
 )
 
@@ -72,6 +76,7 @@ type Budget struct {
 	accounts        map[Tenant]*account
 	used            int
 	unauthenticated int                // the part of used
+	passing         int                // the part of unauthenticated; see largeMessage
 	writtenOff      int                // no longer in used, but held by the handlers of evicted connections
 	streams         map[uint64]*stream // by number, until a handler has taken them
 	lastNumber      uint64
@@ -112,6 +117,7 @@ type account struct {
 	connections list.List            // of *connection, oldest first
 	buffers     map[sharedBuffer]int // the number of references to each shared buffer of unsent responses
 	unsent      int                  // the part of used
+	passing     int                  // the part of used; see largeMessage
 	busyUntil   time.Time            // when the work so far would have ended at maxWorkRate
 }
 
@@ -147,26 +153,27 @@ func (b *Budget) addLocked(a *account, bytes int) {
 	}
 }
 
-// lifetime is how long charged bytes stay.
-type lifetime bool
+// Level is how far a kind of bytes may fill a limit, in 32nds. What does the least harm when it is refused is refused
+// first, so that established streams can still exchange messages.
+type Level int
 
 const (
-	inFlight lifetime = false
-	// lasting bytes may not use the last eighth of a limit, so that established streams can still exchange messages.
-	lasting lifetime = true
+	// NewNames is for the resources that a client requests for the first time.
+	NewNames Level = 26
+	// KnownNames is for those that it had on an earlier stream, or that another client already has.
+	KnownNames Level = 27
+
+	lasting     Level = 28 // new connections and streams
+	established Level = 30 // what a stream needs in order to continue
+	inFlight    Level = 32
 )
 
-// usable returns the part of a limit that bytes of the lifetime may use.
-func (l lifetime) usable(limit int) int {
-	if l == lasting {
-		return limit - limit/8
-	}
-	return limit
-}
+// usable returns the part of a limit that bytes of the level may use.
+func (l Level) usable(limit int) int { return int(int64(limit) * int64(l) / int64(inFlight)) }
 
 // makeRoomLocked returns a gRPC status error unless the bytes fit into the account of c, if necessary at the expense of
 // a larger account.
-func (b *Budget) makeRoomLocked(c *connection, bytes int, l lifetime) error {
+func (b *Budget) makeRoomLocked(c *connection, bytes int, l Level) error {
 	makeRoom := b.makeUnauthenticatedRoomLocked
 	if c.account.tenant.IsAuthenticated {
 		makeRoom = b.makeNamespaceRoomLocked
@@ -186,8 +193,8 @@ func (b *Budget) makeRoomLocked(c *connection, bytes int, l lifetime) error {
 	return nil
 }
 
-func (b *Budget) makeNamespaceRoomLocked(c *connection, bytes int, l lifetime) error {
-	if a := c.account; a.used+bytes > l.usable(b.share) {
+func (b *Budget) makeNamespaceRoomLocked(c *connection, bytes int, l Level) error {
+	if a := c.account; a.used+bytes-ignored(a.passing, bytes) > l.usable(b.share) {
 		return exhausted("the clients of namespace "+a.tenant.Name, b.share)
 	}
 	for limit := b.unauthenticatedLimitLocked(); b.unauthenticated > limit; {
@@ -198,19 +205,27 @@ func (b *Budget) makeNamespaceRoomLocked(c *connection, bytes int, l lifetime) e
 	return nil
 }
 
-func (b *Budget) makeUnauthenticatedRoomLocked(c *connection, bytes int, l lifetime) error {
+func (b *Budget) makeUnauthenticatedRoomLocked(c *connection, bytes int, l Level) error {
 	limit := b.unauthenticatedLimitLocked()
 	// Otherwise a client with two names could evict itself again and again, faster than its handlers return.
 	if bytes > largeCharge && b.unauthenticated+b.writtenOff+bytes > limit {
 		return exhausted("unauthenticated clients", limit)
 	}
-	for b.unauthenticated+bytes > l.usable(limit) {
+	for b.unauthenticated+bytes-ignored(b.passing, bytes) > l.usable(limit) {
 		err := exhausted("unauthenticated clients", limit)
 		if !b.evictLocked(b.unauthenticatedVictimLocked(c, bytes), err) {
 			return err
 		}
 	}
 	return nil
+}
+
+// ignored returns the bytes of large messages that do not count against a charge.
+func ignored(passing, charge int) int {
+	if charge > largeMessage {
+		return 0
+	}
+	return passing
 }
 
 // unauthenticatedLimitLocked returns the limit for all unauthenticated clients together. It shrinks to a quarter of a

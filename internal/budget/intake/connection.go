@@ -23,6 +23,7 @@ type connection struct {
 	account  *account
 	element  *list.Element // in account.connections; nil once released
 	bytes    int           // including the streams'
+	passing  int           // the part of bytes; see largeMessage
 	streams  map[uint32]*stream
 	isClosed bool
 }
@@ -56,7 +57,7 @@ func (b *Budget) BeginHandshake(conn io.Closer, t Tenant, maxBytes int) (end fun
 	return c.close, nil
 }
 
-func (c *connection) chargeLocked(bytes int, l lifetime) error {
+func (c *connection) chargeLocked(bytes int, l Level) error {
 	if c.element == nil {
 		return net.ErrClosed
 	}
@@ -75,6 +76,15 @@ func (c *connection) addLocked(bytes int) {
 	}
 }
 
+// addPassingLocked changes how many of the connection's bytes belong to large messages.
+func (c *connection) addPassingLocked(bytes int) {
+	c.passing += bytes
+	c.account.passing += bytes
+	if !c.account.tenant.IsAuthenticated {
+		c.budget.passing += bytes
+	}
+}
+
 // moveLocked moves the connection to a tenant that says more about it. A claim cannot replace another claim.
 func (c *connection) moveLocked(t Tenant) error {
 	from := c.account
@@ -83,15 +93,18 @@ func (c *connection) moveLocked(t Tenant) error {
 		return nil
 	}
 	b, bytes := c.budget, c.bytes
-	if to := b.accounts[t]; t.IsAuthenticated && to != nil && to.used+bytes > b.share {
+	if to := b.accounts[t]; t.IsAuthenticated && to != nil && to.used-to.passing+bytes > b.share {
 		return exhausted("the clients of namespace "+t.Name, b.share)
 	}
+	passing := c.passing
+	c.addPassingLocked(-passing)
 	c.addLocked(-bytes)
 	from.connections.Remove(c.element)
 	b.dropIfUnusedLocked(from)
 	c.account = b.accountLocked(t)
 	c.element = c.account.connections.PushBack(c)
 	c.addLocked(bytes)
+	c.addPassingLocked(passing)
 	return nil
 }
 

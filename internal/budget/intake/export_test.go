@@ -16,6 +16,6 @@ func NewSmallBudget(share int) *Budget {
 func (b *Budget) IsEmpty() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	hasNoBytes := b.used == 0 && b.unauthenticated == 0 && b.writtenOff == 0
+	hasNoBytes := b.used == 0 && b.unauthenticated == 0 && b.writtenOff == 0 && b.passing == 0
 	return hasNoBytes && !b.Loaded.IsSet() && len(b.accounts)+len(b.streams) == 0
 }

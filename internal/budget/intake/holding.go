@@ -2,6 +2,7 @@ package intake
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 )
 
@@ -35,12 +36,51 @@ func (h *Holding) Set(bytes int) error {
 	more := bytes - int(h.bytes.Load())
 	if more <= 0 {
 		s.refundLocked(-more)
-	} else if err := s.chargeLocked(more, lasting); err != nil {
+	} else if err := s.chargeLocked(more, established); err != nil {
 		s.failLocked(err)
 		return err
 	}
 	h.bytes.Store(int64(bytes))
 	return nil
+}
+
+// SetUpTo is like [Holding.Set] for memory that the handler can give up. It charges what fits, and returns the rest.
+func (h *Holding) SetUpTo(bytes int) (excess int) {
+	bytes = (bytes + holdingStep - 1) / holdingStep * holdingStep
+	if h == nil || h.bytes.Load() == int64(bytes) {
+		return 0
+	}
+	s := h.stream
+	s.budget().mu.Lock()
+	defer s.budget().mu.Unlock()
+	more := bytes - int(h.bytes.Load())
+	if more <= 0 {
+		s.refundLocked(-more)
+		h.bytes.Store(int64(bytes))
+		return 0
+	}
+	fits := min(more, s.budget().roomLocked(s.connection.account, lasting).Bytes)
+	for fits > 0 {
+		step := min(fits, largeMessage) // a larger charge would count the large messages, unlike the room
+		if s.chargeLocked(step, lasting) != nil {
+			break
+		}
+		h.bytes.Add(int64(step))
+		fits -= step
+		more -= step
+	}
+	return more
+}
+
+// Room returns how much the holding's tenant may add at a level. A nil Holding has unlimited room.
+func (h *Holding) Room(l Level) Room {
+	if h == nil {
+		return Room{Bytes: math.MaxInt}
+	}
+	b := h.stream.budget()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.roomLocked(h.stream.connection.account, l)
 }
 
 // Fail ends the holding's stream with a gRPC status error.

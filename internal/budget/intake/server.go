@@ -111,7 +111,7 @@ func (s *stream) endHandler() {
 	}
 }
 
-func (s *stream) charge(bytes int, l lifetime) error {
+func (s *stream) charge(bytes int, l Level) error {
 	s.budget().mu.Lock()
 	defer s.budget().mu.Unlock()
 	return s.chargeLocked(bytes, l)
@@ -218,6 +218,10 @@ func (s *stream) chargeDecoded(bytes int) error {
 		return err
 	}
 	s.decoded += bytes
+	if bytes > largeMessage && !s.isReleased {
+		s.passing += bytes
+		s.connection.addPassingLocked(bytes)
+	}
 	s.connection.account.addWorkLocked(bytes >> 10) // the tenant's next frames pause for it
 	return nil
 }
@@ -231,6 +235,7 @@ func (s *stream) awaitMessage(ctx context.Context) (next message, err error) {
 	s.endTurnLocked()
 	s.refundLocked(s.decoded)
 	s.decoded = 0
+	s.endPassingLocked()
 	for len(s.messages) == 0 && !s.isReadDone && s.failure == nil && ctx.Err() == nil {
 		b.mu.Unlock()
 		select {

@@ -46,6 +46,7 @@ type stream struct {
 	missing    int // bytes of the last message
 	frameBytes int // charged for the frames since the last complete message
 	decoded    int // charged for the message that is being handled
+	passing    int // the part of decoded; see largeMessage
 
 	responses []response // see responses.go
 }
@@ -91,7 +92,7 @@ func streamOf(ctx context.Context) *stream {
 
 func (s *stream) budget() *Budget { return s.connection.budget }
 
-func (s *stream) chargeLocked(bytes int, l lifetime) error {
+func (s *stream) chargeLocked(bytes int, l Level) error {
 	if s.isReleased {
 		return net.ErrClosed
 	}
@@ -206,12 +207,18 @@ func (s *stream) releaseLocked() {
 		return
 	}
 	s.dropResponsesLocked()
+	s.endPassingLocked()
 	s.refundLocked(s.bytes)
 	s.isReleased, s.isClosed = true, true
 	s.endReadingLocked()
 	delete(s.budget().streams, s.number)
 	delete(s.connection.streams, s.id)
 	s.connection.releaseIfDoneLocked()
+}
+
+func (s *stream) endPassingLocked() {
+	s.connection.addPassingLocked(-s.passing)
+	s.passing = 0
 }
 
 // failLocked makes the stream's next receive fail. If the handler is blocked by its client, the connection is closed.
