@@ -22,7 +22,9 @@ type Limit struct {
 	AgentBytes int
 	// Per says what has a limit of its own. Empty means each namespace.
 	Per string
-	// Room says what fits with the defaults.
+	// Fits is about how many ordinary objects fit with the defaults, or 0. The tests in test/e2e/limits check it with calls.
+	Fits int
+	// Room says what fits with the defaults. If Fits is set, it continues "about FITS".
 	Room string
 	// Effect says what happens to an object that does not fit. Remedy is an imperative.
 	Effect, Remedy string
@@ -35,14 +37,16 @@ var (
 	Routes = &Limit{
 		Name: "routes", Subject: "routes",
 		Size: 256 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 80 * mib,
-		Room:   "about 6,000 matches, counted for each Service port of a route, by their memory in a sidecar that loads them",
+		Fits:   5500,
+		Room:   "matches, counted for each Service port of a route, by their memory in a sidecar that loads them",
 		Effect: "ignored",
 		Remedy: "set port in parentRefs, or remove routes, matches, filters or regular expressions",
 	}
 	ServiceRoutes = &Limit{
 		Name: "service-routes", Subject: "the routes of one Service",
 		Size: 64 * mib, IsBudget: true, Per: "namespace and Service",
-		Room:   "about 1,500 matches",
+		Fits:   1400,
+		Room:   "matches",
 		Effect: "ignored",
 		Remedy: Routes.Remedy,
 	}
@@ -56,28 +60,32 @@ var (
 	Transcoding = &Limit{
 		Name: "transcoding", Subject: "JSON transcoding",
 		Size: 256 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 32 * mib, Per: "namespace and route table",
-		Room:   "about 200 matches with 57 kB of descriptors each",
+		Fits:   240,
+		Room:   "matches with 57 kB of descriptors each",
 		Effect: "JSON requests are not transcoded",
 		Remedy: "use fewer matches for the backends with HTTP annotations",
 	}
 	OwnHedging = &Limit{
 		Name: "hedging", Subject: "hedged methods in its own route tables",
 		Size:   512 << 10,
-		Room:   "about 1,000 methods",
+		Fits:   1000,
+		Room:   "methods, counted for each Service and again for calls by gRPC service name",
 		Effect: "calls are not hedged",
 		Remedy: "list pkg.Service/* instead of single methods",
 	}
 	ForeignHedging = &Limit{
 		Name: "foreign-hedging", Subject: "hedged methods in the route tables of other namespaces",
 		Size:   64 << 10,
-		Room:   "about 130 methods; all other namespaces together have 512 KiB of a table",
+		Fits:   120,
+		Room:   "methods; all other namespaces together have 512 KiB of a table",
 		Effect: OwnHedging.Effect,
 		Remedy: OwnHedging.Remedy,
 	}
 	Services = &Limit{
 		Name: "grpc-services", Subject: "gRPC services",
 		Size: 80 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 100 * mib,
-		Room:   "about 18,000 services; an export counts once more for each namespace, up to 31",
+		Fits:   18_000,
+		Room:   "services; an export counts once more for each namespace, up to 31",
 		Effect: "callable only through a Kubernetes Service",
 		Remedy: "declare, serve or export fewer services",
 	}
@@ -91,17 +99,19 @@ var (
 	Discovered = &Limit{
 		Name: "discovered-names", Subject: "the names of discovered services and methods",
 		Size: 32 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 32 * mib,
-		Room:   "about a million methods",
+		Fits:   1_000_000,
+		Room:   "methods",
 		Effect: "treated as undiscovered",
 		Remedy: "serve fewer methods",
 	}
-	StoredHTTPRoutes = stored("httproutes", "ignored")
-	StoredGRPCRoutes = stored("grpcroutes", "ignored")
-	StoredPolicies   = stored("authorizationpolicies", "all calls are denied")
+	StoredHTTPRoutes = stored("httproutes", 12_000, "routes, including the ignored ones", "ignored")
+	StoredGRPCRoutes = stored("grpcroutes", 12_000, "routes, including the ignored ones", "ignored")
+	StoredPolicies   = stored("authorizationpolicies", 22_000, "policies", "all calls are denied")
 	Preloaded        = &Limit{
 		Name: "preloaded-clusters", Subject: "preloaded clusters",
 		Size: 32 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 32 * mib,
-		Room:   "about 6,000 clusters, for sidecars that do not load them on demand",
+		Fits:   7000,
+		Room:   "clusters, for sidecars that do not load them on demand",
 		Effect: "missing from sidecars that preload all clusters",
 		Remedy: "let its sidecars load clusters on demand",
 	}
@@ -114,7 +124,8 @@ var (
 	Clients = &Limit{
 		Name: "clients", Subject: "the connections, streams and messages of xDS clients",
 		Size: 128 * mib, FollowsMemory: true,
-		Room:   "about 1,200 proxyless channels; unauthenticated clients count as one namespace",
+		Fits:   1100,
+		Room:   "proxyless channels; unauthenticated clients count as one namespace",
 		Effect: "refused with RESOURCE_EXHAUSTED, or disconnected",
 		Remedy: "run fewer xDS clients on the node",
 	}
@@ -127,8 +138,9 @@ var (
 	Requested = &Limit{
 		Name: "requested-names", Subject: "the clusters and listeners that clients request by name",
 		Size: 96 * mib, FollowsMemory: true,
-		Room:   "about 10,000 names; they also count for the clients' limit",
-		Effect: "streams end",
+		Fits:   16_000,
+		Room:   "names; they also count for the clients' limit",
+		Effect: "calls to further names fail",
 		Remedy: "call fewer names",
 	}
 	Claimed = &Limit{
@@ -154,11 +166,12 @@ var (
 	}
 )
 
-func stored(resource, effect string) *Limit {
+func stored(resource string, fits int, room, effect string) *Limit {
 	return &Limit{
 		Name: "stored-" + resource, Subject: "stored " + resource,
 		Size: 16 * mib, FollowsMemory: true, IsBudget: true, AgentBytes: 20 * mib,
-		Room:   "about 10,000 objects",
+		Fits:   fits,
+		Room:   room,
 		Effect: effect,
 		Remedy: "delete or shorten some of them",
 	}

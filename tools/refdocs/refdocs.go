@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"strconv"
 	"strings"
 	"text/template"
 
@@ -90,12 +91,23 @@ func walkSources(repo fs.FS, ext string, visit func(name string, text []byte) er
 
 const limitsPage = "docs/reference/limits.md"
 
+// withCommas returns a number with thousands separators.
+func withCommas(n int) string {
+	if n < 1000 {
+		return strconv.Itoa(n)
+	}
+	return fmt.Sprintf("%s,%03d", withCommas(n/1000), n%1000)
+}
+
 // withLimits returns the limits page with its first table generated from [budget.Limits].
 func withLimits(repo fs.FS) (string, error) {
 	lines := []string{row("Limit", "For", "Size", "Scales with", "When exceeded"), "|---|---|---|---|---|"}
 	for _, l := range budget.Limits {
 		size := l.FormatSize(l.Size) + " per " + cmp.Or(l.Per, "namespace")
-		if l.Room != "" {
+		switch {
+		case l.Fits > 0:
+			size += ": about " + withCommas(l.Fits) + " " + l.Room
+		case l.Room != "":
 			size += ": " + l.Room
 		}
 		var scales []string
