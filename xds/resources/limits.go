@@ -38,8 +38,6 @@ func (c *Compiler) Limits() (r budget.Report) {
 	}
 	r.AddUsage(budget.Preloaded, c.scale.Of(budget.Preloaded), preloaded)
 
-	if c.options.MaxRequestedBytes > 0 {
-		r.AddUsage(budget.Requested, c.options.MaxRequestedBytes, c.requestedUsage.bytes)
-	}
+	r.AddUsage(budget.Requested, c.scale.Of(budget.Requested), c.requestedUsage.bytes)
 	return r
 }
