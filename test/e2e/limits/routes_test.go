@@ -100,6 +100,10 @@ func checkHedging(t *testing.T, l *budget.Limit, sidecar string) {
 	for i := range services {
 		conn := n.DialAuthority(fmt.Sprint("app", i, ".prod:80"))
 		callers.Go(func() {
+			// Another namespace gets the hedged methods during this call.
+			if _, err := call(t, conn, grpcServices[0], callHeader, fmt.Sprint(i)); err != nil {
+				t.Error(err)
+			}
 			for _, service := range grpcServices {
 				attempt, err := call(t, conn, service, callHeader, fmt.Sprint(i, service))
 				if err != nil {
