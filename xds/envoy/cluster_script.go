@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -33,8 +34,10 @@ func scriptConfig(variables []luaVariable, chunks ...string) map[string]*anypb.A
 	return map[string]*anypb.Any{closingFilter: luaForFilter(luaCode(variables, append(chunks, clusterCode)...))}
 }
 
+// luaForFilter returns a configuration that a custom Envoy without the Lua filter ignores, so that it keeps its routes.
 func luaForFilter(code string) *anypb.Any {
-	return pack(&luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: inline(code)}})
+	config := &luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: inline(code)}}
+	return pack(&routev3.FilterConfig{Config: pack(config), IsOptional: true})
 }
 
 // attemptFilters add [callstats.AttemptsMetadata] to the calls of a cluster. The router's upstream log would cost the calls

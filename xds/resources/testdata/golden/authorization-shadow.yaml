@@ -316,7 +316,7 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 ---
 rds: "egress"
 clients: [strict]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "inbound"

@@ -426,124 +426,127 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "n8OY-sUz0nY"
+digest: "YKCkCluoEow"
 resource:
   name: capture/000005d9/4
   request_headers_to_remove: [fingerpost-to, fingerpost-reentry]
   typed_per_filter_config:
     fingerpost.close:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |
-          local KEY, LAST, HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost.close", 5, "fingerpost-close", "fingerpost.attempts", "endpoints"
-          -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY or the cluster's HEADER
-          -- asks for it.
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |
+            local KEY, LAST, HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost.close", 5, "fingerpost-close", "fingerpost.attempts", "endpoints"
+            -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY or the cluster's HEADER
+            -- asks for it.
 
-          -- By headless Service, while the sidecar has no lease: whether a pod may be gone, when the unanswered calls began, and
-          -- since when GOAWAY has been waiting for a response.
-          local outages, last_id = {}, 0
-          local FORGET_AFTER_MS, UNANSWERED_MS = 300000, 500
+            -- By headless Service, while the sidecar has no lease: whether a pod may be gone, when the unanswered calls began, and
+            -- since when GOAWAY has been waiting for a response.
+            local outages, last_id = {}, 0
+            local FORGET_AFTER_MS, UNANSWERED_MS = 300000, 500
 
-          -- A pod that refuses connections causes a retry. A silent one may only outlast the call's deadline.
-          local function may_be_stale(service, attempt, now, metadata)
-            local outage = outages[service]
-            if outage == nil or now - outage.last_call > FORGET_AFTER_MS then
-              outage = { unanswered = {} }
-              outages[service] = outage
+            -- A pod that refuses connections causes a retry. A silent one may only outlast the call's deadline.
+            local function may_be_stale(service, attempt, now, metadata)
+              local outage = outages[service]
+              if outage == nil or now - outage.last_call > FORGET_AFTER_MS then
+                outage = { unanswered = {} }
+                outages[service] = outage
+              end
+              outage.last_call = now
+              for _, began in pairs(outage.unanswered) do
+                outage.is_stale = outage.is_stale or now - began > UNANSWERED_MS
+              end
+              if outage.is_stale or attempt > 1 then
+                outage.is_stale, outage.unanswered = true, {}
+                return true
+              end
+              last_id = last_id + 1
+              outage.unanswered[last_id] = now
+              metadata:set(KEY, "id", last_id)
+              return false
             end
-            outage.last_call = now
-            for _, began in pairs(outage.unanswered) do
-              outage.is_stale = outage.is_stale or now - began > UNANSWERED_MS
-            end
-            if outage.is_stale or attempt > 1 then
-              outage.is_stale, outage.unanswered = true, {}
-              return true
-            end
-            last_id = last_id + 1
-            outage.unanswered[last_id] = now
-            metadata:set(KEY, "id", last_id)
-            return false
-          end
 
-          -- Envoy sends GOAWAY only with a response. If all pods are silent, the application cancels each call before it gets one.
-          -- This reports whether a call that has failed to connect must fail now, because an earlier call has had no response either.
-          local function must_fail(outage, attempt, now, metadata)
-            if attempt == 1 then
-              metadata:set(KEY, "is_later", outage.closing_since ~= nil)
+            -- Envoy sends GOAWAY only with a response. If all pods are silent, the application cancels each call before it gets one.
+            -- This reports whether a call that has failed to connect must fail now, because an earlier call has had no response either.
+            local function must_fail(outage, attempt, now, metadata)
+              if attempt == 1 then
+                metadata:set(KEY, "is_later", outage.closing_since ~= nil)
+              end
+              outage.closing_since = outage.closing_since or now
+              return attempt > 1 and metadata:get(KEY).is_later == true and now - outage.closing_since > UNANSWERED_MS
             end
-            outage.closing_since = outage.closing_since or now
-            return attempt > 1 and metadata:get(KEY).is_later == true and now - outage.closing_since > UNANSWERED_MS
-          end
 
-          -- When a server last responded, by the header of a cluster whose Service refuses connections.
-          local responded = {}
-          local REFUSED_AFTER_MS = 1000
+            -- When a server last responded, by the header of a cluster whose Service refuses connections.
+            local responded = {}
+            local REFUSED_AFTER_MS = 1000
 
-          -- Reports whether a cluster's header asks for GOAWAY; see the type closing in closing.go.
-          local function cluster_closes(when, attempt, now, metadata)
-            if when ~= nil and string.find(when, "^refused ") then
-              metadata:set(KEY, "refusing", when)
-              return now - (responded[when] or 0) > REFUSED_AFTER_MS
+            -- Reports whether a cluster's header asks for GOAWAY; see the type closing in closing.go.
+            local function cluster_closes(when, attempt, now, metadata)
+              if when ~= nil and string.find(when, "^refused ") then
+                metadata:set(KEY, "refusing", when)
+                return now - (responded[when] or 0) > REFUSED_AFTER_MS
+              end
+              return when == "always" or (when == "retried" and attempt > 1)
             end
-            return when == "always" or (when == "retried" and attempt > 1)
-          end
 
-          function envoy_on_request(call)
-            local info, route = call:streamInfo(), call:metadata()
-            local metadata = info:dynamicMetadata()
-            local attempt = ((metadata:get(KEY) or {}).attempt or 0) + 1
-            metadata:set(KEY, "attempt", attempt)
-            local service, now = route:get("outage"), call:timestamp()
-            local is_stale = service ~= nil and may_be_stale(service, attempt, now, metadata)
-            local closes = cluster_closes(call:headers():get(HEADER), attempt, now, metadata)
-            if closes or is_stale or attempt >= LAST or route:get("always") then
-              info:drainConnectionUponCompletion()
+            function envoy_on_request(call)
+              local info, route = call:streamInfo(), call:metadata()
+              local metadata = info:dynamicMetadata()
+              local attempt = ((metadata:get(KEY) or {}).attempt or 0) + 1
+              metadata:set(KEY, "attempt", attempt)
+              local service, now = route:get("outage"), call:timestamp()
+              local is_stale = service ~= nil and may_be_stale(service, attempt, now, metadata)
+              local closes = cluster_closes(call:headers():get(HEADER), attempt, now, metadata)
+              if closes or is_stale or attempt >= LAST or route:get("always") then
+                info:drainConnectionUponCompletion()
+              end
+              if is_stale and must_fail(outages[service], attempt, now, metadata) then
+                call:respond({ [":status"] = "503" }, "fingerpost: the agent is down, and no known pod of this Service responds")
+              end
             end
-            if is_stale and must_fail(outages[service], attempt, now, metadata) then
-              call:respond({ [":status"] = "503" }, "fingerpost: the agent is down, and no known pod of this Service responds")
-            end
-          end
 
-          function envoy_on_response(call)
-            local state = call:streamInfo():dynamicMetadata():get(KEY) or {}
-            if state.refusing ~= nil then
-              responded[state.refusing] = call:timestamp()
+            function envoy_on_response(call)
+              local state = call:streamInfo():dynamicMetadata():get(KEY) or {}
+              if state.refusing ~= nil then
+                responded[state.refusing] = call:timestamp()
+              end
+              local outage = outages[call:metadata():get("outage") or ""]
+              if outage ~= nil then
+                outage.unanswered[state.id or 0] = nil
+                outage.closing_since = nil
+              end
             end
-            local outage = outages[call:metadata():get("outage") or ""]
-            if outage ~= nil then
-              outage.unanswered[state.id or 0] = nil
-              outage.closing_since = nil
+
+            -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
+            -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
+            local close = envoy_on_request
+
+            local function list_attempt(call, endpoint)
+              local metadata = call:streamInfo():dynamicMetadata()
+              local earlier = metadata:get(ATTEMPTS)
+              metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
             end
-          end
 
-          -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
-          -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
-          local close = envoy_on_request
-
-          local function list_attempt(call, endpoint)
-            local metadata = call:streamInfo():dynamicMetadata()
-            local earlier = metadata:get(ATTEMPTS)
-            metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
-          end
-
-          -- An Envoy that does not report the age of a connection refuses it, as if it were new.
-          local function refuse_if_new(call, arguments)
-            local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
-            if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
-              call:respond({ [":status"] = "503" }, reason)
+            -- An Envoy that does not report the age of a connection refuses it, as if it were new.
+            local function refuse_if_new(call, arguments)
+              local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
+              if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
+                call:respond({ [":status"] = "503" }, reason)
+              end
             end
-          end
 
-          function envoy_on_request(call)
-            local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
-            if task == "attempt" then
-              list_attempt(call, arguments)
-            elseif task == "kept" then
-              refuse_if_new(call, arguments)
-            elseif close ~= nil then
-              close(call)
+            function envoy_on_request(call)
+              local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
+              if task == "attempt" then
+                list_attempt(call, arguments)
+              elseif task == "kept" then
+                refuse_if_new(call, arguments)
+              elseif close ~= nil then
+                close(call)
+              end
             end
-          end
+      is_optional: true
   vhost_header: fingerpost-to
   virtual_hosts:
     - name: capture
@@ -903,21 +906,24 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "PpRX-rHUDxg"
+digest: "CnVh-jLMH8w"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: capture
       routes:
@@ -950,45 +956,48 @@ except:
 ---
 rds: "egress"
 clients: [on-demand, redirect]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 resource:
   name: egress
   request_headers_to_remove: [fingerpost-reentry]
   typed_per_filter_config:
     fingerpost.close:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |
-          local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |
+            local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
 
-          -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
-          -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
-          local close = envoy_on_request
+            -- Does what a cluster's HEADER asks for; see cluster_script.go. Other values, or none, are for closing.lua, which may
+            -- precede this file. ATTEMPTS and ATTEMPTS_KEY name the metadata that lists a call's endpoints.
+            local close = envoy_on_request
 
-          local function list_attempt(call, endpoint)
-            local metadata = call:streamInfo():dynamicMetadata()
-            local earlier = metadata:get(ATTEMPTS)
-            metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
-          end
-
-          -- An Envoy that does not report the age of a connection refuses it, as if it were new.
-          local function refuse_if_new(call, arguments)
-            local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
-            if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
-              call:respond({ [":status"] = "503" }, reason)
+            local function list_attempt(call, endpoint)
+              local metadata = call:streamInfo():dynamicMetadata()
+              local earlier = metadata:get(ATTEMPTS)
+              metadata:set(ATTEMPTS, ATTEMPTS_KEY, earlier and earlier[ATTEMPTS_KEY] .. "," .. endpoint or endpoint)
             end
-          end
 
-          function envoy_on_request(call)
-            local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
-            if task == "attempt" then
-              list_attempt(call, arguments)
-            elseif task == "kept" then
-              refuse_if_new(call, arguments)
-            elseif close ~= nil then
-              close(call)
+            -- An Envoy that does not report the age of a connection refuses it, as if it were new.
+            local function refuse_if_new(call, arguments)
+              local since, start, age, reason = string.match(arguments, "^(%d+) (%d+) (%S+) (.*)$")
+              if tonumber(start) - (tonumber(age) or 0) > tonumber(since) then
+                call:respond({ [":status"] = "503" }, reason)
+              end
             end
-          end
+
+            function envoy_on_request(call)
+              local task, arguments = string.match(call:headers():get(HEADER) or "", "^(%a+) (.*)$")
+              if task == "attempt" then
+                list_attempt(call, arguments)
+              elseif task == "kept" then
+                refuse_if_new(call, arguments)
+              elseif close ~= nil then
+                close(call)
+              end
+            end
+      is_optional: true
   virtual_hosts:
     - name: egress
       domains: ['*']
@@ -1238,7 +1247,7 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for on-demand in defaults"
 except:
   request_headers_to_remove: (removed)
@@ -1262,7 +1271,7 @@ except:
 ---
 rds: "egress"
 clients: [limited]
-digest: "QqafOZYNyJI"
+digest: "gIowkkHvVHg"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -1284,21 +1293,24 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for on-demand in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: egress
       routes:

@@ -207,7 +207,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "Zv191qgKmdw"
+digest: "rG1BjCfOQHU"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -1415,7 +1415,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Xj1B3CZSBS0"
+digest: "pNpvQamdu5o"
 like: "capture/000005d9/4 for redirect in destinations"
 except:
   name: egress
@@ -1505,11 +1505,12 @@ except:
   request_headers_to_remove: [(2 unchanged), (1 fewer)]
   typed_per_filter_config:
     fingerpost.close:
-      source_code:
-        inline_string:
-          - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
-          - (30 unchanged)
-          - (79 fewer)
+      config:
+        source_code:
+          inline_string:
+            - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+            - (30 unchanged)
+            - (79 fewer)
   vhost_header: (removed)
   virtual_hosts:
     - name: shop/loaded/80

@@ -103,7 +103,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "0P_4UnC71MM"
+digest: "EvTK_0aFCC8"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -128,5 +128,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

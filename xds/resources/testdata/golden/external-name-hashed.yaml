@@ -62,5 +62,5 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

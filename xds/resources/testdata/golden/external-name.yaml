@@ -74,10 +74,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"

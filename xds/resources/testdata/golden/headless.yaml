@@ -66,5 +66,5 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

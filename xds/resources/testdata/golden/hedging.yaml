@@ -253,7 +253,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "XQ4MfoTHRNc"
+digest: "ndfPes0piXE"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -553,21 +553,24 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "dtpKqQdMZCI"
+digest: "JK7-dTVDnN0"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: shop/cart
       routes:
@@ -640,7 +643,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "jcVyQQJfqYk"
+digest: "CLJ4P2u3Rd0"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   name: egress
@@ -711,11 +714,12 @@ except:
   request_headers_to_remove: (removed)
   typed_per_filter_config:
     fingerpost.close:
-      source_code:
-        inline_string:
-          - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
-          - (30 unchanged)
-          - (79 fewer)
+      config:
+        source_code:
+          inline_string:
+            - local HEADER, ATTEMPTS, ATTEMPTS_KEY = "fingerpost-close", "fingerpost.attempts", "endpoints"
+            - (30 unchanged)
+            - (79 fewer)
   vhost_header: (removed)
   virtual_hosts:
     - name: shop/front/80
@@ -1028,7 +1032,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "ME8BFEnnjpg"
+digest: "tVJSDvp0tEc"
 like: "egress for all in hedging"
 except:
   cluster_specifier_plugins:
@@ -1091,21 +1095,24 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "V0fL2eFn-6A"
+digest: "4nKE6IAmC5k"
 like: "egress for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: shop/front/80
       routes:

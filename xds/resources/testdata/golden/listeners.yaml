@@ -3215,22 +3215,22 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "PpRX-rHUDxg"
+digest: "CnVh-jLMH8w"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [all-stats]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "inbound"

@@ -126,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "D2aXi2_ZzqE"
+digest: "m2QwGB68Zc8"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -184,7 +184,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "vuHE_YSwjYo"
+digest: "4yELAtVHFic"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -64,7 +64,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "vVlzLcx0uqU"
+digest: "IeoQwzzHMB8"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -95,5 +95,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

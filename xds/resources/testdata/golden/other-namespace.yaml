@@ -201,10 +201,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

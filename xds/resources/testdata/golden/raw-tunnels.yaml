@@ -59,10 +59,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "PpRX-rHUDxg"
+digest: "CnVh-jLMH8w"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect+strict]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"

@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "6IjPVBIM66k"
+digest: "yGce2TRTTSs"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -472,10 +472,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

@@ -100,7 +100,7 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "pT8RdzEr24M"
+digest: "taKBUu7NFpw"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -190,21 +190,24 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "z5ctFlpPbac"
+digest: "QBb8baUyqFk"
 like: "egress for on-demand in route-filters"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: shop/web/80
       routes:

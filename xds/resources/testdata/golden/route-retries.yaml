@@ -108,7 +108,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "jSqDaDe4BHY"
+digest: "1hACN9lIxII"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -155,7 +155,7 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "JbCh6-VmoTc"
+digest: "xYnsjI06Sio"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -77,5 +77,5 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

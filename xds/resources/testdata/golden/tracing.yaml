@@ -477,5 +477,5 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for all in defaults"

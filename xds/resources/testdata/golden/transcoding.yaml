@@ -36,7 +36,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "ELA6irH0O44"
+digest: "dAIWM2kQwdE"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:

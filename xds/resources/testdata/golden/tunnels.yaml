@@ -164,20 +164,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "n8OY-sUz0nY"
+digest: "YKCkCluoEow"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "PpRX-rHUDxg"
+digest: "CnVh-jLMH8w"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"

@@ -116,10 +116,10 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "AnKMppCpKaQ"
+digest: "Y9D6M_TX5cQ"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "q1jFjjV06M4"
+digest: "-I69_Dq3Ekw"
 like: "egress for redirect+permissive in defaults"

@@ -99,5 +99,5 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "a2cuyTbxJc0"
+digest: "ZgbJuHds8yQ"
 like: "egress for on-demand in defaults"

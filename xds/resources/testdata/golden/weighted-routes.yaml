@@ -268,7 +268,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "2V2bUCOY4_Y"
+digest: "fu15Ib9KBgU"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -386,21 +386,24 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "9dNFzu8rRAs"
+digest: "W2FKrt1vFnU"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: shop/cart/80
       routes:
@@ -455,7 +458,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "WASXmRfTBUQ"
+digest: "Bh1kC5MyZLA"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -590,7 +593,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "dlD6lAVEju4"
+digest: "36T619XfNTI"
 like: "egress for all in weighted-routes"
 except:
   request_headers_to_remove: [fingerpost-reentry]
@@ -673,21 +676,24 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "WG70dc_3Lc0"
+digest: "p53ECSqgQ5M"
 like: "egress for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   typed_per_filter_config:
     fingerpost.refused:
-      '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
-      source_code:
-        inline_string: |-
-          function envoy_on_response(call)
-            if call:headers():get("fingerpost-retry") then
-              call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+      '@type': envoy.config.route.v3.FilterConfig
+      config:
+        '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
+        source_code:
+          inline_string: |-
+            function envoy_on_response(call)
+              if call:headers():get("fingerpost-retry") then
+                call:streamInfo():dynamicMetadata():set("fingerpost", "refused", true)
+              end
             end
-          end
+      is_optional: true
   virtual_hosts:
     - name: shop/cart/80
       routes:
