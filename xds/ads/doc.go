@@ -19,7 +19,7 @@
 // Each stream's goroutine builds its own responses. At most one response per type is unacknowledged; later changes
 // accumulate until the ACK. Delta responses, and SotW responses for EDS and RDS, are limited to 1 MiB, and the
 // remainder follows after the ACK. SotW responses for CDS and LDS are always complete, as the protocol requires.
-// For grpc-js, each response changes only one cluster or CLA.
+// For grpc-js, each response changes only one cluster or CLA, and its version has a memo for the next agent.
 //
 // A resource is encoded once ([xds.NewResource]), and all responses share its bytes.
 //

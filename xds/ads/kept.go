@@ -152,6 +152,7 @@ func (ts *typeState) keptBytes() int {
 	}
 	ts.peakEntries = max(ts.peakEntries, entries)
 	total += versionBytes * (ts.peakEntries + len(ts.lastSent) + len(ts.inFlightEntries)/2)
+	total += memoBytes(ts.memo)
 
 	// The stream may be the last to refer to these earlier versions.
 	for _, old := range [...]map[uint32]*table.Entry{ts.retained, ts.previous} {

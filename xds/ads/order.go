@@ -331,12 +331,14 @@ func (st *stream) needsSingleChanges(t xds.Type) bool {
 }
 
 // postponedChanges returns the resources that keep their previous version in the next full set, because the client
-// needs single changes. The previous versions of a client that has just reconnected are unknown. st.mu must be held.
+// needs single changes. Both locks must be held.
 func (st *stream) postponedChanges(t xds.Type) (postponed table.IDSet) {
 	if !st.needsSingleChanges(t) {
 		return postponed
 	}
-	ts, hasChange := &st.types[t], false
+	ts := &st.types[t]
+	postponed = st.keepInheritedRings()
+	hasChange := !postponed.IsEmpty()
 	for id := range ts.toSend.All() {
 		if ts.previous[id] == nil {
 			continue

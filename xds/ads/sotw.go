@@ -96,10 +96,11 @@ func (st *stream) applySotW(t xds.Type, req *discovery.DiscoveryRequest) (report
 	}
 	if first {
 		// This is the version that the client last accepted. Ignore one that is too long to be ours.
-		if v := req.GetVersionInfo(); len(v) <= 2*table.HashLen {
-			ts.ackedVersion = v
+		version := st.takeMemo(t, req.GetVersionInfo())
+		if len(version) <= 2*table.HashLen {
+			ts.ackedVersion = version
 		}
-		st.resume(t, req.GetVersionInfo())
+		st.resume(t, version)
 		st.restoreRejections(t)
 	}
 	ts.toSend.Subtract(ts.withheld)
@@ -287,7 +288,10 @@ func (st *stream) buildFullSet(t xds.Type, sel selection) (table.Response, bool)
 
 func (st *stream) newSotW(t xds.Type, version string, entries []*table.Entry, size int) table.Response {
 	r := table.Response{
-		Type: t, Version: version, Nonce: st.startResponse(&st.types[t], version), Identifier: st.server.opts.Identifier,
+		Type:       t,
+		Version:    st.withMemo(t, version, entries),
+		Nonce:      st.startResponse(&st.types[t], version),
+		Identifier: st.server.opts.Identifier,
 	}
 	st.setEntries(&r, entries, size)
 	return r

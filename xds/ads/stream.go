@@ -132,6 +132,7 @@ type typeState struct {
 	resumed         bool                    // SotW: the client holds resources from an earlier stream
 	previous        map[uint32]*table.Entry // SotW CDS and LDS: accepted versions of resources that have since changed
 	lastSent        map[uint32]*table.Entry // SotW EDS: see [stream.withOverlap]
+	memo            memo                    // SotW CDS and EDS: see memo.go
 	inFlightEntries []sentEntry             // SotW CDS and LDS: new entries in the in-flight response
 
 	searches       []*routeSearch // RDS: rejected tables, oldest first

@@ -162,7 +162,7 @@ func (r *round) playStep(step int) {
 	clients := len(r.agent.Proxies())
 	endOutage := r.beginOutage(steps[step])
 	for i, s := range r.services {
-		s.change(s.settings[step+1], steps[step])
+		s.change(s.settings[step+1])
 		control := r.callers[i].control
 		control.locked(func() { control.target = s.plainTarget() })
 		for _, c := range r.callers[i].both() {

@@ -84,22 +84,10 @@ func (h *history) mayIgnoreRing() bool {
 	return h.library.name == "grpc-java-oldest" && hadOtherPolicy && h.settings[len(steps)].balancer.usesRing()
 }
 
-// needsOverlappingRevisions reports whether a history must not replace all pods during an outage. A new agent does not know
-// the client's pods, so grpc-js starts a timer of 15 minutes, which keeps the process running.
-func (h *history) needsOverlappingRevisions(o outage) bool {
-	return strings.HasPrefix(h.library.name, "grpc-js") && (o == agentKilled || o == agentStopped)
-}
-
 // ringHasDeadPod reports whether a pod of a ring stops in a step without an agent. A ring waits for the connection to the
 // pod that it has picked (gRFC A42), so its calls succeed only when the agent is back.
 func (h *history) ringHasDeadPod(step int) bool {
 	before, after := h.settings[step-1], h.settings[step]
 	stopsAtOnce := h.stopsAtOnce && !h.hasLeader && after.pods < before.pods && after.revision == before.revision
 	return stopsAtOnce && before.balancer.usesRing() && steps[step-1] != noOutage
-}
-
-// mustKeepRing reports whether a step must not remove a ring. grpc-js builds a ring asynchronously, and crashes if it is
-// removed in between, as by the burst of updates after an outage.
-func (h *history) mustKeepRing(step int) bool {
-	return strings.HasPrefix(h.library.name, "grpc-js") && h.settings[step].balancer.usesRing() && steps[step] != noOutage
 }

@@ -134,9 +134,6 @@ func generate(seed uint64) *history {
 		if step < len(steps)-1 && random.IntN(3) == 0 { // the final calls must follow the last settings
 			s = h.withFault(s, h.settings[step], pick(random, recreated, deleted, wrongSelector, failingProbes))
 		}
-		if h.mustKeepRing(step) {
-			s.balancer = h.settings[step].balancer
-		}
 		h.settings[step+1] = s
 	}
 	h.stopsAtOnce = random.IntN(2) == 0

@@ -66,7 +66,7 @@ func newService(t *testing.T, h *history, index int) *service {
 	if !h.dialsGRPCName {
 		s.canary = s.startServer(s.name + "-canary-1")
 	}
-	s.change(h.settings[0], noOutage)
+	s.change(h.settings[0])
 	return s
 }
 
@@ -98,7 +98,7 @@ func (s *service) startServer(replicaSet string) *server {
 }
 
 // change starts the new pods, and lets the others terminate. Those keep serving until stopTerminating.
-func (s *service) change(to settings, during outage) {
+func (s *service) change(to settings) {
 	kept := min(to.pods, len(s.running))
 	if to.revision != s.current.revision {
 		kept = 0
@@ -110,9 +110,7 @@ func (s *service) change(to settings, during outage) {
 			s.silence(old)
 		}
 	}
-	if kept > 0 || !s.needsOverlappingRevisions(during) {
-		s.terminateOutgoing()
-	}
+	s.terminateOutgoing()
 	s.running = s.running[:kept]
 	for len(s.running) < to.pods {
 		s.running = append(s.running, s.startServer(fmt.Sprint(s.name, "-", to.revision)))
