@@ -46,7 +46,7 @@ type proxylessName struct {
 	dependent
 	proxylessID
 	clients int
-	kept    *endpoints.LastReady // of a backend's cluster
+	kept    *keptPods // of a backend's cluster
 
 	// The remaining fields are for listeners only.
 	backend    clustername.Backend // the Service that the name resolves to, or zero
@@ -105,6 +105,9 @@ func (c *Compiler) RemoveProxylessNames(namespace string, t xds.Type, names []st
 		}
 		if p.clients--; p.clients == 0 {
 			c.dependents.remove(&p.dependent)
+			if p.kept != nil {
+				c.keptPods.release(p.kept)
+			}
 			if t == xds.Cluster {
 				c.removeCluster(p.name, xds.ProxylessScope(namespace))
 			} else {
@@ -254,7 +257,7 @@ func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessNa
 	var t endpoints.Target
 	if ref.Kind == clustername.RouteBackend {
 		t = r.ResolvePort(ref.Service, ref.Port)
-		c.keepOpenChannels(r, p, &t)
+		c.keepOpenChannels(r, p, ref, &t)
 	}
 	c.dependents.set(&p.dependent, t.Subjects)
 	cluster := endpoints.Cluster{

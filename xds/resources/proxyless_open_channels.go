@@ -1,8 +1,6 @@
 package resources
 
 import (
-	"time"
-
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
@@ -15,29 +13,11 @@ import (
 
 // keepOpenChannels gives the target of a backend's cluster the pods that were ready last, if it has no endpoints. c.mu must
 // be held.
-func (c *Compiler) keepOpenChannels(r *endpoints.Resolver, p *proxylessName, t *endpoints.Target) {
-	if p.kept == nil && len(t.Candidates.Endpoints("")) == 0 {
-		p.kept = c.findKeptPods(p)
-	}
+func (c *Compiler) keepOpenChannels(r *endpoints.Resolver, p *proxylessName, ref clustername.Ref, t *endpoints.Target) {
 	if p.kept == nil {
-		p.kept = &endpoints.LastReady{}
+		p.kept = c.keptPods.hold(keyOfBackend(clustername.Backend{Service: ref.Service, Port: ref.Port}))
 	}
-	r.KeepOpenConnections(p.kept, t, false, time.Now())
-}
-
-// findKeptPods returns the pods of another cluster for the same Service port, or nil. A channel moves between such clusters
-// when its routes change. c.mu must be held.
-func (c *Compiler) findKeptPods(p *proxylessName) *endpoints.LastReady {
-	ref := clustername.Parse(p.name)
-	for _, other := range c.proxyless {
-		if other.namespace != p.namespace || !other.keepsPods() {
-			continue
-		}
-		if otherRef := clustername.Parse(other.name); otherRef.Service == ref.Service && otherRef.Port == ref.Port {
-			return other.kept
-		}
-	}
-	return nil
+	c.keptPods.update(r, p.kept, t, false)
 }
 
 // keepsPods reports whether a cluster has pods that its channels would keep. p may be nil.

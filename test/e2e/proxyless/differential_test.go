@@ -54,6 +54,7 @@ type round struct {
 	node     *testbed.Node
 	manifest *testbed.Manifest
 	agent    *testbed.Agent
+	stateDir string
 
 	workers    map[workerKind]pair[*grpcworker.Worker]
 	workerPods []*corev1.Pod
@@ -75,6 +76,7 @@ func (p pair[T]) both() []T { return []T{p.proxyless, p.control} }
 
 func newRound(t *testing.T, first, end uint64) *round {
 	r := &round{t: t, node: testbed.NewNode(t), manifest: testbed.NewManifest(t), workers: map[workerKind]pair[*grpcworker.Worker]{}}
+	r.stateDir = t.TempDir()
 	for seed := first; seed < end; seed++ {
 		s := newService(t, generate(seed), len(r.services))
 		workers := r.workersOf(kindOf(s.history))
@@ -127,7 +129,7 @@ func (r *round) workersOf(l workerKind) pair[*grpcworker.Worker] {
 }
 
 func (r *round) startAgent() {
-	r.agent = r.node.StartAgent(r.t, "--source", r.manifest.Source()).WaitReady()
+	r.agent = r.node.StartAgent(r.t, "--source", r.manifest.Source(), "--state-dir", r.stateDir).WaitReady()
 }
 
 func (r *round) writeManifest() {
@@ -139,6 +141,7 @@ func (r *round) writeManifest() {
 }
 
 func (r *round) play() {
+	began := time.Now()
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -154,6 +157,7 @@ func (r *round) play() {
 	r.waitCalls(stepCalls)
 	for step := range steps {
 		r.playStep(step)
+		r.t.Logf("step %d has ended after %v", step+1, time.Since(began).Round(time.Second))
 	}
 	r.waitCalls(streamCalls + finalCalls)
 }

@@ -43,8 +43,7 @@ func (h *history) losesEndpoints(step int) bool {
 	if h.dialsGRPCName {
 		return h.settings[step].fault == failingProbes
 	}
-	hasNewAgent := steps[step-1] == agentKilled || steps[step-1] == agentStopped
-	return hasNewAgent && h.settings[step].fault != noFault
+	return steps[step-1] == agentKilled && h.settings[step].fault != noFault // it may not have saved its pods yet
 }
 
 // mayLinger reports whether a client may keep its process running. After an empty assignment, grpc-js starts a timer of 15

@@ -73,20 +73,15 @@ func (ms *Members) SetSeries(series uint32) {
 }
 
 // Update replaces the current members of some Services. A nil value stands for a deleted Service, whose members depart.
-// With isComplete, the Services that are not listed are forgotten.
+// With isComplete, so does a missing one.
 func (ms *Members) Update(services map[nodecache.Name]*redirection.Headless, isComplete bool) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	for name, s := range ms.services {
 		h, isListed := services[name]
-		switch {
-		case h != nil:
-		case isListed:
+		if h == nil && (isListed || isComplete) {
 			s.update(&redirection.Headless{IsBalanced: s.isBalanced})
 			s.isDeleted = true
-			ms.markChanged(name)
-		case isComplete:
-			delete(ms.services, name)
 			ms.markChanged(name)
 		}
 	}
