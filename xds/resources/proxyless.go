@@ -45,14 +45,16 @@ type proxylessID struct {
 type proxylessName struct {
 	dependent
 	proxylessID
-	clients int
-	kept    *keptPods // of a backend's cluster
+	clients       int
+	kept          *keptPods            // of a backend's cluster
+	keptEndpoints []endpoints.Endpoint // the cluster's pods, if it has only kept ones
 
 	// The remaining fields are for listeners only.
 	backend    clustername.Backend // the Service that the name resolves to, or zero
 	routed     []string            // gRPC services that have their own routes
 	wasService bool                // the name resolved to a Service before
 	routes     stagedRoutes
+	clusters   []string // that the published routes name
 }
 
 // IsProxylessName reports whether a proxyless client may request the name.
@@ -322,6 +324,7 @@ func (c *Compiler) publishListener(p *proxylessName, routes ...*routev3.Route) {
 	if endpoints.HasCluster(p.name) && (len(routes) == 0 || routes[0].GetRoute().GetCluster() != own) {
 		c.removeCluster(own, scope)
 	}
+	p.clusters = envoy.APIClusters(routes...)
 	if len(routes) == 0 {
 		c.remove(xds.Listener, p.name, scope)
 	} else {

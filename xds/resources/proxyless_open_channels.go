@@ -18,6 +18,29 @@ func (c *Compiler) keepOpenChannels(r *endpoints.Resolver, p *proxylessName, ref
 		p.kept = c.keptPods.hold(keyOfBackend(clustername.Backend{Service: ref.Service, Port: ref.Port}))
 	}
 	c.keptPods.update(r, p.kept, t, false)
+	p.keptEndpoints = nil
+	if t.IsUnready {
+		p.keptEndpoints = t.Candidates.Endpoints(ref.GRPC)
+	}
+}
+
+// KeptByChannels returns the pods that a namespace's channels to a target still call although their Service has no
+// endpoints. A pod can occur more than once.
+func (c *Compiler) KeptByChannels(namespace, target string) (kept []EndpointView) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	listener := c.proxyless[proxylessID{namespace, xds.Listener, target}]
+	if listener == nil {
+		return nil
+	}
+	for _, name := range listener.clusters {
+		if cluster := c.proxyless[proxylessID{namespace, xds.Cluster, name}]; cluster != nil {
+			for _, e := range cluster.keptEndpoints {
+				kept = append(kept, newEndpointView(e))
+			}
+		}
+	}
+	return kept
 }
 
 // keepsPods reports whether a cluster has pods that its channels would keep. p may be nil.

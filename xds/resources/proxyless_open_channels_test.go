@@ -24,6 +24,9 @@ func TestOpenChannelsKeepTheirPodsWithoutAService(t *testing.T) {
 	m.compile()
 	m.expect("the routes without a Service", m.listenerRoutes(target), routes)
 	m.expect("without a Service", m.clusterEndpoints(ofA), "10.0.0.1:1000 10.0.0.2:1001")
+	if len(m.c.KeptByChannels("prod", target)) == 0 {
+		t.Error("the target has no kept pods")
+	}
 
 	m.dir.RemovePod("web-0")
 	m.compile()

@@ -149,12 +149,15 @@ func (c *call) resolveTarget() resources.Resolution {
 func (k targetChecker) check(from, name string) TargetState {
 	c := k.newProxylessCall(from, name)
 	to := c.resolveTarget()
+	mayWork := func(ep resources.EndpointView) bool { return k.mayWork(c, &ep) }
 	if served, isGRPCName := c.grpcService(&to); isGRPCName {
-		mayWork := func(ep resources.EndpointView) bool { return k.mayWork(c, &ep) }
 		return TargetState{IsSuspect: served == nil || !slices.ContainsFunc(served.Endpoints, mayWork)}
 	}
 	state := TargetState{Service: serviceName(to.Service), IsResolved: to.Reason == "" && to.Pod == ""}
 	state.HasNoPods = state.IsResolved && len(to.Members) == 0
+	if slices.ContainsFunc(c.Compiler.KeptByChannels(c.namespace, name), mayWork) {
+		return state
+	}
 	if _, isRouted := c.choose(anyMethod); !isRouted {
 		state.IsSuspect = !state.IsResolved || !k.anyMayWork(c, to.Members)
 		return state
