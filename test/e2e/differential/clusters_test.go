@@ -14,10 +14,9 @@ import (
 
 // endpoint is an endpoint of one of the sidecar's clusters.
 type endpoint struct {
-	cluster    string
-	addr       netip.Addr
-	isEjected  bool
-	isDraining bool
+	cluster   string
+	addr      netip.Addr
+	isEjected bool
 }
 
 // endpoints returns the sidecar's endpoints, or none if the sidecar is down.
@@ -28,10 +27,9 @@ func (w *world) endpoints() (all []endpoint) {
 			cluster, address, _ := strings.Cut(host, "::")
 			addr, _ := netip.ParseAddrPort(address) // or a Unix socket
 			all = append(all, endpoint{
-				cluster:    cluster,
-				addr:       addr.Addr(),
-				isEjected:  strings.Contains(flags, "failed_outlier_check"),
-				isDraining: strings.Contains(flags, "eds_status_draining"),
+				cluster:   cluster,
+				addr:      addr.Addr(),
+				isEjected: strings.Contains(flags, "failed_outlier_check"),
 			})
 		}
 	}

@@ -98,8 +98,13 @@ func (w *world) moveLeadership(affected []*player, i int) {
 			all.Go(func() {
 				if step.mishap == "" {
 					p.awaitLeader()
+					p.callOpenConnections(2)
+					return
 				}
-				p.callOpenConnections(2)
+				s := p.situation // the other pods were ready beside the first leader, so they keep their calls too
+				s.balanced = false
+				p.compare(p.ctx, s, call{Kind: unary})
+				p.compareEgress(s)
 			})
 		}
 		all.Wait()
@@ -108,15 +113,17 @@ func (w *world) moveLeadership(affected []*player, i int) {
 
 // awaitLeader waits until the sidecar knows that only the leader is ready.
 func (p *player) awaitLeader() {
-	others := slices.DeleteFunc(slices.Clone(p.primary.ready), func(other *pod) bool { return other == p.primary.leader })
-	p.await("the sidecar to follow the leader", func() error {
-		for _, e := range p.world.endpoints() {
-			if e.isOneOf(others) && !e.isDraining {
-				return fmt.Errorf("%s still has %s", e.cluster, e.addr)
+	for _, cl := range []*client{p.proxied, p.egress} {
+		p.await("the sidecar to follow the leader", func() error {
+			for i := range 10 {
+				o := cl.do(p.ctx, call{Kind: unary, Key: fmt.Sprint("user-", i)})
+				if o.status != succeeded || o.attempts[0].pod != p.primary.leader && !cl.wasSilent.Load() {
+					return fmt.Errorf("a call ended %v", o)
+				}
 			}
-		}
-		return nil
-	})
+			return nil
+		})
+	}
 }
 
 // callOpenConnections compares some calls on the gRPC connections of the clients.
