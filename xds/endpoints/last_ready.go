@@ -22,10 +22,11 @@ const (
 // Service has no endpoint, but those that are open keep working, even after the Service is deleted. The zero value
 // remembers nothing.
 type LastReady struct {
-	service   nodecache.Name
-	pods      map[string]*readyPod // by [Endpoint.ID]
-	isSplit   bool
-	keptSince time.Time // zero while a pod is ready
+	service     nodecache.Name
+	pods        map[string]*readyPod // by [Endpoint.ID]
+	isSplit     bool
+	hasAffinity bool
+	keptSince   time.Time // zero while a pod is ready
 }
 
 // readyPod is an endpoint that is ready, or was.
@@ -68,10 +69,11 @@ func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, n
 	hasReady, hasMoved := l.record(t.Candidates, now)
 	hasChanged = hasChanged || hasMoved
 	if hasReady {
-		wasSplit := l.isSplit
+		wasSplit, hadAffinity := l.isSplit, l.hasAffinity
+		l.hasAffinity = t.view != nil && t.view.ClientIP
 		_, l.isSplit = t.Candidates.Profile()
 		l.keptSince = time.Time{}
-		return hasChanged || l.isSplit != wasSplit
+		return hasChanged || l.isSplit != wasSplit || l.hasAffinity != hadAffinity
 	}
 	if l.keptSince.IsZero() {
 		l.keptSince = now
@@ -93,9 +95,18 @@ func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, n
 		t.Refusal = Refusal{SinceUnixMilli: l.keptSince.UnixMilli(), Reason: r.WhyNone(t)}
 		t.Candidates = kept
 		t.IsUnready = true
+		t.keepsAffinity = l.hasAffinity && t.view == nil
 		t.Reason = ""
 	}
 	return hasChanged
+}
+
+// KeptPolicy returns the traffic policy of the pods that open connections keep, or nil. Their Service may no longer tell.
+func (t *Target) KeptPolicy() *nodecache.Policy {
+	if !t.IsUnready || t.Candidates[0].owner == nil {
+		return nil
+	}
+	return t.Candidates[0].owner.Policy
 }
 
 // record updates the times of the pods. It reports whether any is ready, and whether the readiness of any has changed.

@@ -14,11 +14,12 @@ const maxSavedPods = 100
 
 // SavedPods is a [LastReady] in the agent's state file.
 type SavedPods struct {
-	Namespace string     `json:"namespace,omitzero"`
-	Service   string     `json:"service,omitzero"`
-	IsSplit   bool       `json:"split,omitzero"`
-	KeptSince time.Time  `json:"keptSince,omitzero"`
-	Pods      []SavedPod `json:"pods"`
+	Namespace   string     `json:"namespace,omitzero"`
+	Service     string     `json:"service,omitzero"`
+	IsSplit     bool       `json:"split,omitzero"`
+	HasAffinity bool       `json:"affinity,omitzero"`
+	KeptSince   time.Time  `json:"keptSince,omitzero"`
+	Pods        []SavedPod `json:"pods"`
 }
 
 // SavedPod is an endpoint that is ready, or was.
@@ -36,7 +37,13 @@ type SavedPod struct {
 
 // Save returns the state for [SavedPods.Restore].
 func (l *LastReady) Save() SavedPods {
-	saved := SavedPods{Namespace: l.service.Namespace, Service: l.service.Name, IsSplit: l.isSplit, KeptSince: l.keptSince}
+	saved := SavedPods{
+		Namespace:   l.service.Namespace,
+		Service:     l.service.Name,
+		IsSplit:     l.isSplit,
+		HasAffinity: l.hasAffinity,
+		KeptSince:   l.keptSince,
+	}
 	ids := slices.Sorted(maps.Keys(l.pods))
 	for _, id := range ids[:min(len(ids), maxSavedPods)] {
 		p := l.pods[id]
@@ -58,10 +65,11 @@ func (l *LastReady) Save() SavedPods {
 // Restore is the inverse of [LastReady.Save].
 func (s SavedPods) Restore() LastReady {
 	l := LastReady{
-		service:   nodecache.Name{Namespace: s.Namespace, Name: s.Service},
-		pods:      map[string]*readyPod{},
-		isSplit:   s.IsSplit,
-		keptSince: s.KeptSince,
+		service:     nodecache.Name{Namespace: s.Namespace, Name: s.Service},
+		pods:        map[string]*readyPod{},
+		isSplit:     s.IsSplit,
+		hasAffinity: s.HasAffinity,
+		keptSince:   s.KeptSince,
 	}
 	for _, p := range s.Pods {
 		e := At(p.Addr)

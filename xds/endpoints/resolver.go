@@ -78,9 +78,10 @@ type Target struct {
 	// Subjects are the target's inputs. The target must be resolved again when any of them changes.
 	Subjects []Subject
 
-	view       *nodecache.ServiceView // nil unless the target is a whole Service
-	isBackend  bool                   // of a route, whose calls never wait for a ready pod
-	isNarrowed bool                   // see [Target.Narrow]
+	view          *nodecache.ServiceView // nil unless the target is a whole Service
+	isBackend     bool                   // of a route, whose calls never wait for a ready pod
+	keepsAffinity bool                   // of a deleted Service
+	isNarrowed    bool                   // see [Target.Narrow]
 }
 
 // VirtualAddrs returns the target's ClusterIP in both IP families.
@@ -280,9 +281,9 @@ func (r *Resolver) Policy(t *Target, current *nodecache.Policy) *nodecache.Polic
 	if t.OnePod && len(t.Candidates) == 1 && t.Candidates[0].owner != nil {
 		p = t.Candidates[0].owner.Policy
 	} else {
-		p = r.ServicePolicy(t.Service, current)
+		p = r.ServicePolicy(t.Service, cmp.Or(current, t.KeptPolicy()))
 	}
-	if t.Pinned && !t.OnePod {
+	if t.Pinned && !t.OnePod || t.keepsAffinity {
 		p = p.WithAffinity(true)
 	}
 	if v := r.Service(t.Service); v != nil && v.WaitForReady > 0 {

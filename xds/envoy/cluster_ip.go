@@ -5,6 +5,7 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/xds/endpoints"
@@ -36,12 +37,19 @@ func watchPods(c *clusterv3.Cluster, plan *endpoints.Plan) {
 	}
 	c.TransportSocket = serviceSocket(addressList(plan.ClusterIP))
 	setFallbackMetadata(c, plan.ClusterIP, kind)
-	if plan.HasSessions {
-		return // they would keep their ejected pods too
+	if !plan.HasSessions { // they would keep their ejected pods too
+		ignoreEjection(c)
 	}
-	// Envoy ejects the ClusterIP for resets, and while the Service has no pod. The old pods are no alternative.
+}
+
+// ignoreEjection lets the module choose an ejected ClusterIP. Envoy ejects it for resets, and while the Service has no pod,
+// but the cluster's other endpoints are no alternative.
+func ignoreEjection(c *clusterv3.Cluster) {
+	if c.CommonLbConfig == nil {
+		c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{}
+	}
 	c.CommonLbConfig.OverrideHostStatus = &corev3.HealthStatusSet{
-		Statuses: []corev3.HealthStatus{corev3.HealthStatus_HEALTHY, corev3.HealthStatus_UNHEALTHY},
+		Statuses: []corev3.HealthStatus{corev3.HealthStatus_UNKNOWN, corev3.HealthStatus_HEALTHY, corev3.HealthStatus_UNHEALTHY},
 	}
 }
 
@@ -66,6 +74,9 @@ func removeFallback(c *clusterv3.Cluster) {
 	}
 	if c.CommonLbConfig != nil {
 		c.CommonLbConfig.OverrideHostStatus = nil
+	}
+	if proto.Size(c.GetCommonLbConfig()) == 0 {
+		c.CommonLbConfig = nil
 	}
 }
 

@@ -116,6 +116,7 @@ func UnreadyCluster(name, node, socket string, u Unready, client endpoints.Clien
 	}
 	if client.TLS == "" { // an agent that hangs still accepts connections
 		setFallbackMetadata(c, endpoints.ClusterIP{Addr: u.Fallback.Addr}, emptyFallback)
+		ignoreEjection(c)
 	}
 	c.OutlierDetection = outlierDetection(&nodecache.Policy{OutlierFailures: 1})
 	c.OutlierDetection.Interval, c.OutlierDetection.BaseEjectionTime = duration(time.Second), duration(time.Second)

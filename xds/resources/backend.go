@@ -49,8 +49,9 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, name nodecache.Name, a
 			use = old.use
 		}
 		view := cmp.Or(r.Service(name), &nodecache.ServiceView{KubeService: service}) // its deletion may be postponed
-		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
+		t := r.ResolveBackend(view, b.Port)
 		c.keepBackend(r, service, b, &t)
+		policy := r.ServicePolicy(name, cmp.Or(old.policy, t.KeptPolicy())).WithWaitForReady(0)
 		compiled := &backend{
 			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},
 			policy:   policy,

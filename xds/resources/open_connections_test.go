@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -120,6 +121,33 @@ func TestOpenConnectionsKeepTheirPodsOnEveryPath(t *testing.T) {
 				m.compile()
 				m.expect("without the pod", m.called(c.after), "")
 			})
+		}
+	}
+}
+
+func TestKeptPodsAreStillHashedAfterARestart(t *testing.T) {
+	for _, by := range []string{"header", "affinity"} {
+		m := newSharedMesh(t)
+		if by == "header" {
+			m.podWithPolicy(usersService, "c", &nodecache.Policy{HashKey: "x-user"})
+			m.dir.RemovePod("a")
+			m.serviceWithIP("prod/users", "10.96.0.10", rpc)
+			m.slices("prod", "users", rpc, "prod-users-c")
+			m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "users-a"})
+		} else {
+			sticky := *m.dir.Service(usersService).KubeService
+			sticky.ClientIP = true
+			m.dir.UpsertService(&sticky)
+		}
+		m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "users-b"})
+		m.compile()
+		m.requestClusters(1, sharedCluster)
+		m.loseEndpoints("deleted")
+		m = m.restarted()
+		m.requestClusters(1, sharedCluster)
+		r := m.published[xds.ID{Type: xds.Cluster, Name: sharedCluster, Scope: xds.DemandScope("prod")}]
+		if got := decode(t, r, &clusterv3.Cluster{}).GetLbPolicy(); got != clusterv3.Cluster_MAGLEV {
+			t.Errorf("by %s: the load balancer is %v", by, got)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const sample = `{"version":1,"keptPods":[{"key":"127.1.0.1","headless":true,"clusterIPs":["10.96.0.1:80"],` +
-	`"namespace":"shop","service":"cart","split":true,` +
+	`"namespace":"shop","service":"cart","split":true,"affinity":true,` +
 	`"keptSince":"2026-05-01T12:02:00Z","pods":[{"uid":"a","address":"10.0.0.1:50051","otherAddress":"fd00::1","node":"n1",` +
 	`"zone":"z","hashKey":"cart-0","anywhere":true,"readySince":"2026-05-01T12:00:00Z","readyUntil":"2026-05-01T12:02:00Z"}]}]}`
 

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "aroiJyxq2L4"
+digest: "yv3Qa2SUbnY"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   common_lb_config: {locality_weighted_lb_config: (removed)}

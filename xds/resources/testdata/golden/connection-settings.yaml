@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "mC6xbeyTaYQ"
+digest: "O-R_kr-1mFw"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{max_pending_requests: 100, max_requests: 100}]}

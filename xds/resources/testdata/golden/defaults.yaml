@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 resource:
   name: at/cart.shop:80/
   alt_stat_name: at/cart_shop:80/
@@ -16,7 +16,7 @@ resource:
   common_lb_config:
     healthy_panic_threshold: {value: 1}
     locality_weighted_lb_config: {}
-    override_host_status: {statuses: [HEALTHY, UNHEALTHY]}
+    override_host_status: {statuses: [UNKNOWN, HEALTHY, UNHEALTHY]}
     update_merge_window: 0s
   connect_timeout: 1s
   eds_cluster_config: {eds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}}
@@ -76,7 +76,7 @@ resource:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -104,7 +104,7 @@ except:
 ---
 cds: "at/cart:80/"
 clients: [on-demand, limited, redirect]
-digest: "-x7BVF-wENc"
+digest: "cvorAuJbDhE"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart:80/
@@ -138,7 +138,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand, limited, redirect]
-digest: "9ENPWS4Cn-w"
+digest: "GmEDbJOv0yE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart:80/shop.Cart

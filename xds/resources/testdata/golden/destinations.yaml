@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/loaded/80"
 clients: [redirect]
-digest: "BUhA0GBftjk"
+digest: "gF6uulGnrgc"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/loaded/80

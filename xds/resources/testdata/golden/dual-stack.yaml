@@ -17,7 +17,7 @@ like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "EM01oerr_mQ"
+digest: "04Dit8Lyg_Q"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -29,7 +29,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect]
-digest: "8lUeK0ys1XA"
+digest: "penDlZohU5o"
 like: "to/127.1.0.1/shop.Cart for redirect in dual-stack"
 except:
   name: to/127.1.0.2/shop.Cart

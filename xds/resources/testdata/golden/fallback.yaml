@@ -2,12 +2,12 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart:80/"
 clients: [on-demand]
-digest: "-x7BVF-wENc"
+digest: "cvorAuJbDhE"
 like: "at/cart:80/ for on-demand in defaults"
 ---
 cds: "at/cart:80/"
@@ -17,12 +17,13 @@ like: "at/cart:80/ for redirect+permissive in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "UJK8xxXZgdQ"
+digest: "fgAgZ1UpxKI"
 resource:
   name: at/cart:80/shop.Cart
   alt_stat_name: at/cart:80/shop_Cart
   circuit_breakers:
     thresholds: [{max_connections: 4294967295, max_pending_requests: 4294967295, max_requests: 4294967295, max_retries: 4294967295}]
+  common_lb_config: {override_host_status: {statuses: [UNKNOWN, HEALTHY, UNHEALTHY]}}
   connect_timeout: 1s
   lb_policy: MAGLEV
   load_assignment:
@@ -82,7 +83,7 @@ cds: "at/cart:80/shop.Cart"
 clients: [permissive]
 digest: "SIopcaSXAYE"
 like: "at/cart:80/shop.Cart for on-demand in fallback"
-except: {metadata: (removed)}
+except: {common_lb_config: (removed), metadata: (removed)}
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [strict]
@@ -92,7 +93,7 @@ except: {load_assignment: {endpoints: [(1 unchanged), (1 fewer)]}}
 ---
 cds: "at/stock.shop:80/"
 clients: [all]
-digest: "JFO3AiucWNY"
+digest: "fx55bjevfME"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/stock.shop:80/
@@ -103,7 +104,7 @@ except:
 ---
 cds: "at/stock.shop:80/shop.Stock"
 clients: [all]
-digest: "CiN1skRglWE"
+digest: "lvwuPiLovlE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock.shop:80/shop.Stock
@@ -114,7 +115,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "XrgN_Qug9G8"
+digest: "HDuNUF6UpNc"
 like: "at/stock.shop:80/shop.Stock for all in fallback"
 except:
   name: at/stock:80/shop.Stock

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "OhCEJQ-9EdQ"
+digest: "DYaP5s6p14A"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {min_retry_concurrency: 10}}]}
@@ -35,7 +35,7 @@ except:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "3haLY7N2cLs"
+digest: "Hdqx_ZXAHZ0"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -70,7 +70,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect]
-digest: "xZ1fJf14XXs"
+digest: "ry1mvJnPPaI"
 like: "at/cart.shop:80/shop.Cart for all in hedging"
 except:
   name: at/cart:80/shop.Cart
@@ -108,7 +108,7 @@ except:
 ---
 cds: "at/front.shop:80/"
 clients: [all]
-digest: "xbrYzFeYfx0"
+digest: "MHjssTROlTU"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/front.shop:80/
@@ -119,7 +119,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [all, redirect]
-digest: "AAbapQqAy8s"
+digest: "ipxRawF5meE"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: backend/shop/cart/80

@@ -2,7 +2,7 @@
 ---
 cds: "at/vault.shop:80/"
 clients: [all-stats]
-digest: "IwcuOXcKYBQ"
+digest: "sY0UjhIME8g"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/vault.shop:80/
@@ -13,7 +13,7 @@ except:
 ---
 cds: "at/vault.shop:80/shop.Vault"
 clients: [all-stats]
-digest: "eY191LVcwm4"
+digest: "kPHcLwHfzJw"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault.shop:80/shop.Vault

@@ -2,7 +2,7 @@
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "2EPsNzhqdQA"
+digest: "FaRQCOIpliM"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "9ENPWS4Cn-w"
+digest: "GmEDbJOv0yE"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"

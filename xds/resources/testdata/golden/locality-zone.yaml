@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "9ENPWS4Cn-w"
+digest: "GmEDbJOv0yE"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
@@ -22,7 +22,7 @@ like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "backend/shop/cart/80"
 clients: [all, on-demand]
-digest: "9WW7wH3wDcU"
+digest: "VIN2CA99jd4"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80

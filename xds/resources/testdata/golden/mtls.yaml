@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "9ENPWS4Cn-w"
+digest: "GmEDbJOv0yE"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
@@ -12,7 +12,7 @@ like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "XrgN_Qug9G8"
+digest: "HDuNUF6UpNc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -32,7 +32,7 @@ except:
 ---
 cds: "at/vault:80/shop.Vault"
 clients: [on-demand]
-digest: "bRYtdv9G6iw"
+digest: "b3jtRCVYQyk"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault:80/shop.Vault
@@ -52,7 +52,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "9WW7wH3wDcU"
+digest: "VIN2CA99jd4"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80

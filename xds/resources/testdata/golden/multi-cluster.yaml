@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "ot0HSVWSFJk"
+digest: "jCtM-zBCY-E"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -22,7 +22,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Stock"
 clients: [redirect]
-digest: "Wsdu-fTzqLE"
+digest: "PP-V7Lb71DY"
 like: "to/127.1.0.1/shop.Cart for redirect in multi-cluster"
 except:
   name: to/127.1.0.2/shop.Stock

@@ -2,7 +2,7 @@
 ---
 cds: "at/users.auth:80/"
 clients: [all]
-digest: "i1r2iHOJuhE"
+digest: "0tuK3yplQc4"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/users.auth:80/
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/users.auth:80/auth.Users"
 clients: [all, on-demand]
-digest: "w_xtuctOl30"
+digest: "njS613funU8"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/users.auth:80/auth.Users
@@ -20,7 +20,7 @@ except:
 ---
 cds: "at/web.shop:80/"
 clients: [all]
-digest: "sVvf08lDmg8"
+digest: "Yuxi8aQvbbs"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/web.shop:80/

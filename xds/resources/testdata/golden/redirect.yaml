@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1"
 clients: [redirect]
-digest: "jDVMPjaHMXM"
+digest: "a-UXEc3YGzk"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: to/127.1.0.1
@@ -32,7 +32,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "AKLmNdwTQko"
+digest: "d6EP4lFTYCE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -52,7 +52,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "ot0HSVWSFJk"
+digest: "jCtM-zBCY-E"
 like: "to/127.1.0.1/grpc.health.any for redirect in redirect"
 except:
   name: to/127.1.0.1/shop.Cart

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "Ziy_oQ_olwk"
+digest: "u2T47CA6oH4"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {budget_percent: {value: 30}, min_retry_concurrency: 10}}]}

@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Wishlist"
 clients: [all]
-digest: "mr6WZYj0iDQ"
+digest: "diNePuZ7h6w"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80/shop.Wishlist
@@ -61,7 +61,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "AKLmNdwTQko"
+digest: "d6EP4lFTYCE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -71,7 +71,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Wishlist"
 clients: [redirect]
-digest: "mLFWaHWKwIo"
+digest: "1ehTfqk9hR4"
 like: "to/127.1.0.1/grpc.health.any for redirect in rollout"
 except:
   name: to/127.1.0.1/shop.Wishlist

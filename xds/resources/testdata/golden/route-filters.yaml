@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/web/80"
 clients: [on-demand]
-digest: "dJVHLVbivec"
+digest: "-kMhYChijLU"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/web/80

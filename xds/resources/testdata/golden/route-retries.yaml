@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "xtC_QJenrCQ"
+digest: "UP5mqJK40MY"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80

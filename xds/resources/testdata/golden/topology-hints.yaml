@@ -2,7 +2,7 @@
 ---
 cds: "at/logs:80/shop.Logs"
 clients: [on-demand]
-digest: "__npQOxH0vo"
+digest: "OKZH5RzQ0Zg"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/logs:80/shop.Logs
@@ -13,7 +13,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "XrgN_Qug9G8"
+digest: "HDuNUF6UpNc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock

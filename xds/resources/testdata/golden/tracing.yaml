@@ -2,12 +2,12 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "fingerpost-tracing"

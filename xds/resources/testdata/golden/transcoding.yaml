@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "9WW7wH3wDcU"
+digest: "VIN2CA99jd4"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/cart/80
@@ -13,7 +13,7 @@ except:
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [on-demand]
-digest: "ec52252JdUk"
+digest: "Y1ZuqQ8zHww"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: backend/shop/cart/80/shop.Cart

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80"
 clients: [all]
-digest: "Sze0M5H3tTg"
+digest: "K6ALEtPzFbc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80
@@ -11,12 +11,12 @@ except:
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Other"

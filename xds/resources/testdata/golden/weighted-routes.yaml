@@ -2,7 +2,7 @@
 ---
 cds: "at/canary.shop:80/"
 clients: [all]
-digest: "FXYtWvhiHjM"
+digest: "-M40DpJwZL0"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/canary.shop:80/
@@ -13,7 +13,7 @@ except:
 ---
 cds: "at/canary.shop:80/shop.Cart"
 clients: [all]
-digest: "aQz29A1kbTs"
+digest: "j-r3poiWHzI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/canary.shop:80/shop.Cart
@@ -24,17 +24,17 @@ except:
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "MR6Zqmb7DqA"
+digest: "kINmP_BLu7M"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "jkuTTMNgcGI"
+digest: "iBUtoYx-8bY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "backend/shop/canary/80"
 clients: [all, redirect]
-digest: "4bJ0iw9jSlc"
+digest: "_jswBEd096k"
 like: "at/canary.shop:80/ for all in weighted-routes"
 except:
   name: backend/shop/canary/80
@@ -61,7 +61,7 @@ except: {name: backend/shop/canary/80}
 ---
 cds: "backend/shop/canary/80/shop.Cart"
 clients: [all, redirect]
-digest: "ULG0UEpB_W8"
+digest: "Wu9kByMEeV4"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/canary/80/shop.Cart
@@ -85,7 +85,7 @@ except: {name: backend/shop/canary/80/shop.Cart}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [all, redirect]
-digest: "DINUouW2s3c"
+digest: "SXUEkOSMBb0"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/cart/80/shop.Cart
