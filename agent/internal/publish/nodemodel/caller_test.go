@@ -196,7 +196,7 @@ func (c *caller) isLimited() bool {
 	return bytes.Contains(c.held[xds.Route][resources.RouteName].GetResource().GetValue(), []byte(`, "asking"`))
 }
 
-// request fails the test unless the clusters lead to a pod.
+// request fails the test unless the clusters lead to a pod, or back to the sidecar's rules.
 func (c *caller) request(to *fakecluster.Pod, clusters ...string) {
 	c.node.t.Helper()
 	isLimited := c.isLimited()
@@ -211,7 +211,8 @@ func (c *caller) request(to *fakecluster.Pod, clusters ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range clusters {
-		if got := c.endpointsLocked(name); !slices.Contains(got, to.IP) {
+		isReentry := bytes.Contains(c.held[xds.Cluster][name].GetResource().GetValue(), []byte(callstats.ReentryOwner))
+		if got := c.endpointsLocked(name); !isReentry && !slices.Contains(got, to.IP) {
 			c.node.t.Fatalf("%s has the endpoints %v for %s, want %s; limited: %t", c.pod.Name, got, name, to.IP, isLimited)
 		}
 	}
