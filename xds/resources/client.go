@@ -42,6 +42,7 @@ const (
 	scopeIPv6         xds.Scope = "ipv6"
 	scopeOnDemand     xds.Scope = "on-demand"
 	scopeOnDemandIPv6 xds.Scope = "on-demand/ipv6"
+	scopeRecent       xds.Scope = "recent"
 	scopeRedirect     xds.Scope = "capture"
 	scopeTunnel       xds.Scope = "capture/tunnel"
 )
@@ -54,7 +55,7 @@ type Client struct {
 	BootstrapVersion int
 	// CallsHeadless selects the route table that lists the pods of headless Services; see [Compiler.CallsHeadless].
 	CallsHeadless bool
-	// IsFromEarlierRelease is set if the sidecar may have started under v0.7.0. Its calls then avoid the listener for recent
+	// IsFromEarlierRelease is set if the sidecar may have started under v0.7.0. It then gets no listener for recent
 	// rules, whose streams it would end ten minutes after a rollback. It is not part of the node.
 	IsFromEarlierRelease bool
 	// OnDemandBackends adds the scope of the backends that only clients with all clusters need; see
@@ -227,7 +228,7 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	scopes := []xds.Scope{set.scope(listeners), mode.scope(c.Namespace)}
 	switch {
 	case mode.OnDemand():
-		scopes = append(scopes, recentTableScope(c.Namespace), xds.DemandScope(c.Namespace))
+		scopes = append(scopes, xds.DemandScope(c.Namespace))
 	case mode == AllClusters:
 		scopes = append(scopes, xds.AuthorityScope(c.Namespace))
 	}
@@ -241,6 +242,9 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	scopes = append(scopes, xds.Shared)
 	if c.IPv6 {
 		scopes = append(scopes, set.scope(listenersIPv6))
+	}
+	if mode.OnDemand() && !c.IsFromEarlierRelease {
+		scopes = append(scopes, set.scope(scopeRecent), recentTableScope(c.Namespace))
 	}
 	if c.Redirect && mode.OnDemand() {
 		scopes = append(scopes, set.scope(scopeRedirect))

@@ -290,7 +290,7 @@ func (c *Compiler) compileInitial() error {
 		if c.options.MaxPreloadedBackends == 0 { // no rules are loaded
 			continue
 		}
-		if err := c.addListener(set.scope(scopeOnDemand), envoy.RecentListener(c.options.EgressPort, set.options(true, nil))); err != nil {
+		if err := c.addListener(set.scope(scopeRecent), envoy.RecentListener(c.options.EgressPort, set.options(true, nil))); err != nil {
 			return err
 		}
 	}
