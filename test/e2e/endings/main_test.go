@@ -113,16 +113,16 @@ func TestForcedStopOfGRPCJS(t *testing.T) {
 	w := newWorld(t, true)
 	for _, path := range []path{plaintext, encrypted} {
 		for _, c := range []call{
-			{Client: grpcJS, Responses: 0},
-			{Client: grpcJS, Responses: 3},
-			{Client: grpcJS, Responses: 3, ClientIsBehind: true},
-			{Client: grpcGo, Responses: 3},
+			{Client: grpcJS, Responses: 0, Size: 10},
+			{Client: grpcJS, Responses: 3, Size: 10},
+			{Client: grpcJS, Responses: 3, Size: 10, ClientIsBehind: true},
+			{Client: grpcJS, Responses: 18, Size: 70_000, ClientIsBehind: true},
+			{Client: grpcGo, Responses: 3, Size: 10},
 		} {
 			c.Path = path
 			c.Server = grpcJS
 			c.Ending = stopsAbruptly
 			c.Requests = 1
-			c.Size = 10
 			if err := c.play(t, w); err != nil {
 				t.Errorf("%v\n%v", c, err)
 			}
